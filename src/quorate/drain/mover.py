@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from quorate.base.errors import ClusterError
+from quorate.base.waiting import wait_until
+from quorate.cfs.guest_locks import guests_locked_by
 from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resource_id
 from quorate.config.availability.ha_commands import command_lines
 from quorate.config.availability.ha_state import MOVING, ManagerStatus
@@ -23,6 +25,7 @@ SHUTDOWN_SECONDS: Final = 180
 HA_SECONDS: Final = 180.0
 """For HA to react. A new master may have to wait 120 s for its lock."""
 POLL_SECONDS: Final = 0.2
+BACKUP_POLL_SECONDS: Final = 2.0
 
 
 class Mover:
@@ -51,6 +54,26 @@ class Mover:
                     and self._is_settled(status, ())
                 ),
             )
+
+    def await_backups(self, vmids: Collection[int], timeout: float) -> set[int]:
+        """Wait until no backup locks any of these guests; return those that had to be waited for."""
+        host, waited, locked = self._host, set[int](), set[int]()
+
+        def are_free() -> bool:
+            nonlocal locked
+            locked = guests_locked_by(host.cfs, "backup", vmids)
+            for vmid in sorted(locked - waited):
+                host.out.line(f"guest {vmid}: waiting for its backup")
+                waited.add(vmid)
+            return not locked or self._is_cancelled()
+
+        wait_until(are_free, timeout, BACKUP_POLL_SECONDS, host.clock)
+        if locked:
+            raise ClusterError(
+                f"guest {min(locked)} is still being backed up: try again later, or run 'vzdump --stop' on"
+                " its node"
+            )
+        return waited
 
     def migrate(self, targets: Mapping[int, str], *, begin_maintenance: bool = False) -> dict[int, str]:
         """Migrate the guests, and return the error of each that is not on its target afterwards."""

@@ -12,6 +12,7 @@ from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.waiting import wait_until
 from quorate.cfs.maintenance import read_drain, write_drain
 from quorate.config.maintenance.drain import Drain, Phase
+from quorate.config.maintenance.upgrade import DEFAULT_MINUTES
 from quorate.drain.facts import ClusterFacts, running_guests
 from quorate.drain.mover import HA_SECONDS, POLL_SECONDS, SHUTDOWN_SECONDS, Mover
 from quorate.drain.planner import Move, Resident
@@ -23,6 +24,8 @@ from quorate.node.host import Host
 
 LOCK: Final = "/run/lock/pve-drain.lck"
 ATTEMPTS: Final = 2
+BACKUP_SECONDS: Final = 60.0 * DEFAULT_MINUTES
+"""For a backup of a guest that has to move."""
 EXIT_SECONDS: Final = 10.0
 """For the process of a guest that has just left."""
 
@@ -37,6 +40,7 @@ class DrainOptions:
     preferred: Collection[str] = ()
     run: int = 0
     is_cancelled: Callable[[], bool] = lambda: False
+    backup_timeout: float = BACKUP_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +109,9 @@ def drain(host: Host, options: DrainOptions) -> str:
         halted = {*earlier.guests} & _local_guests(host) - running_guests(host) - {*earlier.stopped}
         mover, failed, errors = Mover(host, options.is_cancelled), dict[int, str](), dict[int, str]()
         for _ in range(ATTEMPTS):
+            moving = _local_guests(host) if options.with_stopped else running_guests(host)
+            for vmid in mover.await_backups(moving, options.backup_timeout):
+                failed.pop(vmid, None)  # its target was not the cause
             plan = plan_drain(host, options, failed)
             if plan.blockers:
                 raise ClusterError(f"cannot drain {host.node}: {'; '.join(plan.blockers)}")
@@ -146,7 +153,13 @@ def reopen(host: Host) -> None:
             host.out.line(f"{host.node} takes guests again, so that HA can recover those of a failed node")
 
 
-def undrain(host: Host, *, move_home: bool = True, is_cancelled: Callable[[], bool] = lambda: False) -> str:
+def undrain(
+    host: Host,
+    *,
+    move_home: bool = True,
+    is_cancelled: Callable[[], bool] = lambda: False,
+    backup_timeout: float = BACKUP_SECONDS,
+) -> str:
     """End the drain, and start the guests that it has shut down. Call it inside a task.
 
     Returns a sentence about the guests that stay elsewhere, if any. Raises QuorateError.
@@ -167,6 +180,7 @@ def undrain(host: Host, *, move_home: bool = True, is_cancelled: Callable[[], bo
             away = _away(host, host.node, record)
             if mover.in_maintenance():  # the administrator's
                 away = {vmid: away[vmid] for vmid in away.keys() - managed_guests(host.cfs)}
+            mover.await_backups(away, backup_timeout)
             for vmid, node in away.items():
                 host.out.line(f"guest {vmid}: returns from {node}")
             if not away or not (errors := mover.migrate(dict.fromkeys(away, host.node))):

@@ -145,7 +145,12 @@ class LocalNode:
     def undrain(self, run: Run, *, move_home: bool) -> str:
         if not self._owns_drain(run, self.name):
             return ""
-        return workflow.undrain(self._host, move_home=move_home, is_cancelled=self._has_request)
+        return workflow.undrain(
+            self._host,
+            move_home=move_home,
+            is_cancelled=self._has_request,
+            backup_timeout=60.0 * run.options.minutes,
+        )
 
     def abandon_drain(self, run: Run, node: str) -> str:
         return workflow.abandon(self._host, node) if self._owns_drain(run, node) else ""
@@ -192,6 +197,7 @@ class LocalNode:
             preferred=[each.node for each in run.nodes if each.step == Step.DONE],
             run=run.id,
             is_cancelled=self._has_request,
+            backup_timeout=60.0 * run.options.minutes,
         )
 
     def _owns_drain(self, run: Run, node: str) -> bool:

@@ -5,12 +5,14 @@ import pytest
 from lab import wait_for
 from lab.cluster import wait_writable
 from lab.guests.ha import HaCluster
-from tests.lab.ha.support_health import limited_api, sh, wait_findings
+from tests.lab.ha.support_health import limited_api, protection, sh, wait_findings
+from tests.lab.restic.support_restic import finish, start_in_background
 from tests.lab.upgrade.support_upgrade import PROVOKED, assert_no_flags, owners
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 VM = "--kvm 0 --memory 32 --vga none --freeze 1 --startup down=1"
+HOOK = "#!/bin/sh\nwhile test -e /run/hold-$1; do touch /run/held; sleep 1; done\n"
 HOME = dict.fromkeys((100, 101, 102, 103), "n1")
 
 
@@ -29,7 +31,7 @@ def lab(laboratories, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def expected(allow_warnings):
-    allow_warnings(f"{PROVOKED}|:(qmigrate|qmshutdown):|move to node")
+    allow_warnings(f"{PROVOKED}|:(qmigrate|qmshutdown):|move to node|could not notify via")
 
 
 def test_drain_from_another_node_moves_all_running_guests_and_survives_a_reboot(lab):
@@ -55,6 +57,39 @@ def test_drain_from_another_node_moves_all_running_guests_and_survives_a_reboot(
     assert_no_flags(n2)
     lab.writer.wait_for_writes([n1])
     lab.writer.check()
+
+
+def test_drain_waits_for_a_backup_and_a_job_catches_up_on_the_guests_that_it_moved(lab):
+    n1 = lab.nodes[0]
+    for node in lab.nodes:
+        node.write_file("/root/hook", HOOK)
+        sh(node, "chmod +x /root/hook; touch /run/hold-backup-start")
+    sh(n1, "rm /run/hold-backup-start; touch /run/hold-job-start; pvesm set shared --content images,backup")
+    job = "--id nightly --vmid 101 --storage shared --script /root/hook"
+    sh(n1, f"pvesh create /cluster/backup {job} --schedule $(date -d '30 seconds' +%T)")
+    wait_held(n1)
+    sh(n1, "pvecm node drain n1; rm /run/hold-job-start")
+    wait_held(away := lab.node(owners(n1)[101]))
+    assert "it was being migrated" in protection(away, 101)["backup"]["text"]
+    start_in_background(n1, "pvecm node undrain n1", "guest 101: waiting for its backup")
+    sh(away, "rm /run/hold-backup-start")
+    assert "EXIT 0" in finish(n1)
+    assert owners(n1) == HOME
+    assert sh(n1, "pvesm list shared --content backup").count("vzdump-qemu-101") == 1
+    assert protection(n1, 101)["backup"]["state"] == "ok"
+
+    sh(n1, "rm /run/held; touch /run/hold-backup-start; pvesh delete /cluster/backup/nightly")
+    sh(n1, "systemd-run vzdump 102 --storage shared --script /root/hook")
+    wait_held(n1)
+    start_in_background(n1, "pvecm node drain n1", "guest 102: waiting for its backup")
+    sh(n1, "rm /run/hold-backup-start")
+    assert "EXIT 0" in finish(n1)
+    assert owners(n1)[102] == "n3"
+    sh(n1, "pvecm node undrain n1")
+
+
+def wait_held(node):
+    wait_for(lambda: sh(node, "ls /run/held 2>/dev/null || true"), timeout=240, period=1, what="the hook")
 
 
 def test_unmovable_guest_blocks_the_drain_or_is_shut_down_and_started_again(lab):
