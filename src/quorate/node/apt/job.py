@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.base.durable import write_file
 from quorate.base.errors import ClusterError
+from quorate.base.process.commands import CommandError
 from quorate.base.process.units import in_unit
 from quorate.node.apt.parsers import parse_errors
 from quorate.node.host import Host
@@ -20,6 +21,8 @@ DIRECTORY: Final = "/run/pve-apt"
 """In memory: a full disk does not hide the result, and a reboot discards that of an unfinished job."""
 POLL_SECONDS: Final = 0.1
 UNIT_POLL_SECONDS: Final = 5.0
+SYSTEMD_SECONDS: Final = 120.0
+"""An update of libc or systemd re-executes systemd, which drops queries meanwhile."""
 MAX_ERRORS: Final = 3
 _ENVIRONMENT: Final = (
     "DEBIAN_FRONTEND=noninteractive",
@@ -32,7 +35,14 @@ _ENVIRONMENT: Final = (
 def is_apt_running(host: Host) -> bool:
     """Return whether any job runs. Raises CommandError."""
     argv = ["systemctl", "show", "--property=ActiveState", "--value", UNIT]
-    return host.run(argv).stdout.strip() not in ("inactive", "failed")
+    deadline = host.clock.monotonic() + SYSTEMD_SECONDS
+    while True:
+        try:
+            return host.run(argv).stdout.strip() not in ("inactive", "failed")
+        except CommandError:
+            if host.clock.monotonic() >= deadline:
+                raise
+        host.clock.sleep(1)
 
 
 class AptJob:
