@@ -29,6 +29,11 @@ TYPES: Final[Mapping[str, Callable[[Host, int], Guest]]] = {"qemu": _virtual_mac
 """Each type is imported on first use: a command that starts one must not pay for the other."""
 
 
+def import_types() -> None:
+    """Import all types now, for a daemon that must not wait for the disk later."""
+    from quorate.guests.workflows import container, virtual_machine  # noqa: F401
+
+
 def load_guest(host: Host, vmid: int) -> Guest:
     """Return the guest with this VMID, whichever node owns it. Raises GuestError.
 

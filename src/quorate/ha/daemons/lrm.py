@@ -10,6 +10,7 @@ from quorate.base.settings import Settings
 from quorate.config.availability.ha import MANAGER_FILE
 from quorate.config.availability.ha_state import dump_agent_status
 from quorate.guests.core.errors import GuestError
+from quorate.guests.workflows.registry import import_types
 from quorate.ha.daemons.executor import Executor, Handlers
 from quorate.ha.daemons.loop import file_versions, run_loop
 from quorate.ha.daemons.workers import Workers
@@ -30,6 +31,7 @@ RETRY_SECONDS: Final = 5.0
 
 def serve(settings: Settings) -> None:
     """Run until SIGTERM, and then until the shutdown policy is carried out."""
+    import_types()  # or the first job, often a recovery, would read 300 modules under the armed watchdog
     run_loop(LrmDaemon(Host(settings=settings)))
 
 

@@ -1,0 +1,27 @@
+"""The loop that feeds the watchdog must not wait for the disk to load the guests' code."""
+
+import subprocess
+import sys
+
+FIRST_JOBS = """
+import sys
+from pathlib import Path
+from quorate.base.settings import Settings
+from quorate.guests.workflows.registry import TYPES
+from quorate.ha.daemons import lrm
+
+def run_loop(daemon):
+    before = set(sys.modules)
+    running = [create(daemon._host, 100).is_running() for create in TYPES.values()]
+    print(running, len(sys.modules.keys() - before))
+
+lrm.run_loop = run_loop
+lrm.serve(Settings(root=Path(sys.argv[1])))
+"""
+
+
+def test_first_job_of_each_guest_type_imports_nothing(tmp_path):
+    (tmp_path / "proc/net").mkdir(parents=True)
+    (tmp_path / "proc/net/unix").touch()
+    output = subprocess.check_output([sys.executable, "-c", FIRST_JOBS, tmp_path], text=True)
+    assert output == "[False, False] 0\n"
