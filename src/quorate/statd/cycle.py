@@ -139,6 +139,14 @@ class Cycle:
         else:
             self._failures.ended(name)
 
+    def _publish(self, key: str, value: bytes) -> None:
+        """Send a value if it has changed.
+
+        An empty list is sent too: the other nodes keep this node's values from before its crash.
+        """
+        if (self._status.status_get(key) or b"") != value:
+            self._status.status_set(key, value)
+
     def _tell_node(self, now: int) -> None:
         self._memory = None
         usage = self._readers.node()
@@ -158,15 +166,13 @@ class Cycle:
         """Only changes: VMs tell it themselves when they start and end."""
         running = [vmid for vmid, _ in running_machines(self._settings)]
         value = running_guests.to_value(running_guests.active_vms(self._settings))
-        if self._status.status_get(running_guests.KEY) != value:
-            self._status.status_set(running_guests.KEY, value)
+        self._publish(running_guests.KEY, value)
         self._strays.look(running)
 
     def _publish_running_containers(self) -> None:
         running = sorted(running_containers(self._settings))
         value = running_guests.to_value(running)
-        if (self._status.status_get(CONTAINERS_KEY) or running_guests.to_value([])) != value:
-            self._status.status_set(CONTAINERS_KEY, value)
+        self._publish(CONTAINERS_KEY, value)
 
     def _balance_cpus(self) -> None:
         if cores := self._guests.container_cores():
@@ -209,8 +215,7 @@ class Cycle:
                 due[storage.name] = section
         self._fingerprints = fingerprints
         value = inactive_storages.to_value(inactive)
-        if (self._status.status_get(inactive_storages.KEY) or inactive_storages.to_value({})) != value:
-            self._status.status_set(inactive_storages.KEY, value)
+        self._publish(inactive_storages.KEY, value)
         self._try("save the storages' warnings", lambda: self._alerts.update(found, now))
         if self._readers.activate is not None:
             self._readers.activate(due)
@@ -228,27 +233,23 @@ class Cycle:
 
     def _tell_version(self) -> None:
         """Only when the file system does not have it: it keeps it as long as it runs."""
-        if self._status.status_get(VERSION_KEY) != self._version:
-            self._status.status_set(VERSION_KEY, self._version)
+        self._publish(VERSION_KEY, self._version)
 
     def _tell_size(self) -> None:
         """Publish the CPU count and memory size, for HA's static scheduler."""
         if self._memory is None or self._readers.processors is None:
             return
         value = json.dumps({"cpus": self._readers.processors, "memory": self._memory.total}).encode() + b"\0"
-        if self._status.status_get(SIZE_KEY) != value:
-            self._status.status_set(SIZE_KEY, value)
+        self._publish(SIZE_KEY, value)
 
     def _publish_qemu_support(self) -> None:
         value = node_support.own_value(self._settings, self._node)
-        if (self._status.status_get(node_support.KEY) or b"") != value:
-            self._status.status_set(node_support.KEY, value)
+        self._publish(node_support.KEY, value)
 
     def _publish_ceph_daemons(self) -> None:
         if self._settings.at("/var/lib/ceph").is_dir():
             for key, value in status_values(self._settings).items():
-                if (self._status.status_get(key) or b"") != value:
-                    self._status.status_set(key, value)
+                self._publish(key, value)
 
     def _check_key(self) -> None:
         # Not mounted, or nothing can be changed: that is not this step's to say.

@@ -6,11 +6,12 @@ from urllib.parse import urlencode
 
 import pytest
 
-from lab.cluster import wait_read_only
+from lab.cluster import wait_read_only, wait_writable
 from lab.guests.debian_container import ensure_debian_template
 from tests.lab import support_warnings as warnings
 from tests.lab.cluster.support_pvecm import Api, Terminal
 from tests.lab.containers.support_running_containers import NODE_ADDRESS, Ct, prepare_node, upload_template
+from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.real.api import console_client
 
 long = pytest.mark.long
@@ -390,3 +391,19 @@ def test_containers_follow_startall_migrateall_stopall_and_a_node_rename(new_clu
     assert Ct(n2, 101).init()
     n2.run(["pvenode", "stopall"], timeout=300)
     assert Ct(n2, 100).leftovers() == Ct(n2, 101).leftovers() == []
+
+
+@long
+def test_container_starts_elsewhere_after_its_node_has_crashed_and_returned(new_cluster, allow_warnings):
+    allow_warnings(NODE_FAILURE)
+    n1, n2 = nodes = new_cluster(nodes=2, token=None).nodes
+    for node in nodes:
+        prepare_node(node)
+    ct = Ct(n1, 100).create("--start", "1")
+    n1.power_cut()
+    n1.power_on()
+    for node in nodes:
+        wait_writable(node)
+    ct.pct("migrate", "n2")
+    Ct(n2, 100).pct("start")
+    assert Ct(n2, 100).init()

@@ -85,7 +85,7 @@ def test_a_round(settings: Settings, told: Told) -> None:
     cycle.run(50.7, 0)
     assert set(told.values) == {
         "rrd/pve2-node/n1", "rrd/pve2.3-vm/100", "rrd/pve2.3-vm/101", "rrd/pve2-storage/n1/local",
-        "tasklist", "kv/version-info", "running-vms", "kv/inactive-storages",
+        "tasklist", "kv/version-info", "running-vms", "running-cts", "kv/inactive-storages",
     }  # fmt: skip
     assert told.values["rrd/pve2-node/n1"].startswith(b"1::50:")
     assert told.values["rrd/pve2.3-vm/101"].startswith(b"0:box:stopped:1:50:")
@@ -103,6 +103,12 @@ def test_a_round(settings: Settings, told: Told) -> None:
     del told.values["kv/version-info"]  # the file system was restarted
     cycle.run(70, 20)
     assert "kv/version-info" in told.values
+
+
+def test_empty_lists_are_published_to_replace_those_from_before_a_crash(settings, told):
+    make(settings, told).run(1, 1)
+    keys = ("running-vms", "running-cts", "kv/inactive-storages")
+    assert [told.values.get(key) for key in keys] == [b"[]\0", b"[]\0", b"{}\0"]
 
 
 def test_a_missing_file_system_is_no_alarm(
