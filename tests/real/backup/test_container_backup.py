@@ -28,7 +28,7 @@ def backups(node, monkeypatch):
     storages.write_text(f"{storages.read_text()}\ndir: nas\n\tpath /nas\n\tcontent backup\n")
     for module in (run, vzdump):
         monkeypatch.setattr(module, "start_worker", lambda _kind, _id, _user, work, *_, **__: work("UPID"))
-    monkeypatch.setattr(report, "notify", lambda *_: None)
+    monkeypatch.setattr(report, "notify", lambda *_, **__: None)
 
 
 def back_up(node, **options):
