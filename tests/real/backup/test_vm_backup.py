@@ -226,8 +226,11 @@ def test_read_only_throttled_moved_and_hot_plugged_disks_keep_their_settings(vm,
 @contextlib.contextmanager
 def event_daemon(vm):
     async def serve():
-        task = asyncio.create_task(EventServer(vm.host.settings, "n1").serve())
+        server = EventServer(vm.host.settings, "n1")
+        task = asyncio.create_task(server.serve())
         await asyncio.to_thread(stop.wait)
+        if server._conversations:  # cancelled while it disconnects, a client leaks its socket
+            await asyncio.wait(server._conversations, timeout=SECONDS)
         task.cancel()
 
     stop = threading.Event()
