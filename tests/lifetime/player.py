@@ -137,7 +137,7 @@ class Player:
 
         deadline = time.monotonic() + SETTLE_SECONDS * self.lab.nodes[0].slowness
         while not is_settled() and time.monotonic() < deadline:
-            time.sleep(2)
+            time.sleep(max(2, self.lab.nodes[0].slowness / 4))  # a look takes CPU time from the work
         for vmid, text in waiting:
             if vmid not in world.guests and vmid not in world.abandoned:
                 raise LabError(f"The cluster does not settle: {text}")
