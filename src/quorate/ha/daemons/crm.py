@@ -24,6 +24,7 @@ from quorate.ha.store import HaError, HaStore
 from quorate.ha.view_reader import CONFIG_FILES, agent_file
 from quorate.node.host import Host
 from quorate.notify import send_detached
+from quorate.storage.backends.table import import_drivers
 
 UID_BYTES: Final = 16
 """22 characters, as in the original."""
@@ -31,6 +32,7 @@ UID_BYTES: Final = 16
 
 def serve(settings: Settings) -> None:
     """Run until SIGTERM."""
+    import_drivers()  # or a recovery would read them under the armed watchdog
     with closing(CrmDaemon(Host(settings=settings))) as daemon:
         run_loop(daemon)
 

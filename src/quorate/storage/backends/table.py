@@ -14,6 +14,12 @@ from quorate.storage.traits import TRAITS
 DRIVERS: Final = {kind: traits.driver for kind, traits in sorted(TRAITS.items())}
 
 
+def import_drivers() -> None:
+    """Import all drivers now, for a daemon that must not wait for the disk later."""
+    for driver in DRIVERS.values():
+        import_module(f"{__package__}.{driver.partition(':')[0]}")
+
+
 def load_driver(name: str, storage: Storage, host: Host) -> Driver:
     """Return the driver of a storage; raise StorageError if its type has none."""
     if storage.kind not in DRIVERS:
