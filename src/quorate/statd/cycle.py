@@ -106,6 +106,7 @@ class Cycle:
         self._attempts: Mapping[str, Attempt] = {}
         self._fingerprints: Mapping[str, str] = {}
         self._memory: Space | None = None
+        self._published: set[str] = set()
 
     def run(self, now: float, monotonic: float, stopped: Callable[[], bool] = lambda: False) -> None:
         """``now``: epoch seconds. Never raises for what happens outside. Ends early when ``stopped``."""
@@ -142,10 +143,11 @@ class Cycle:
     def _publish(self, key: str, value: bytes) -> None:
         """Send a value if it has changed.
 
-        An empty list is sent too: the other nodes keep this node's values from before its crash.
+        The first is always sent, even if empty: the other nodes keep this node's values from before a crash.
         """
-        if (self._status.status_get(key) or b"") != value:
+        if key not in self._published or (self._status.status_get(key) or b"") != value:
             self._status.status_set(key, value)
+            self._published.add(key)
 
     def _tell_node(self, now: int) -> None:
         self._memory = None

@@ -229,3 +229,9 @@ def test_without_majority_a_node_is_powered_on_only_if_it_cannot_get_quorum_alon
     world.trust, world.waits_for_all = QuorumTrust(majority=False), waits_for_all
     world.lose("c").run(10).place("vm:100", "a")
     assert (("c", "on") in world.run(10).started) == waits_for_all
+
+
+def test_new_fencer_withdraws_the_reasons_of_its_predecessor():
+    world = World()
+    world.reasons = {"c": "its agent failed"}
+    assert world.run(1).reasons == {}

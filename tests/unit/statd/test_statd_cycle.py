@@ -83,7 +83,7 @@ def test_a_round(settings: Settings, told: Told) -> None:
     }
     cycle = make(settings, told)
     cycle.run(50.7, 0)
-    assert set(told.values) == {
+    assert {key for key, value in told.values.items() if value} == {
         "rrd/pve2-node/n1", "rrd/pve2.3-vm/100", "rrd/pve2.3-vm/101", "rrd/pve2-storage/n1/local",
         "tasklist", "kv/version-info", "running-vms", "running-cts", "kv/inactive-storages",
     }  # fmt: skip
@@ -109,6 +109,15 @@ def test_empty_lists_are_published_to_replace_those_from_before_a_crash(settings
     make(settings, told).run(1, 1)
     keys = ("running-vms", "running-cts", "kv/inactive-storages")
     assert [told.values.get(key) for key in keys] == [b"[]\0", b"[]\0", b"{}\0"]
+
+
+def test_key_without_a_value_is_removed_once_in_case_other_nodes_have_kept_it(settings, told):
+    settings.at("/var/lib/ceph").mkdir(parents=True)
+    cycle = make(settings, told)
+    cycle.run(1, 1)
+    assert told.values.pop("ceph-mon") == b""
+    cycle.run(11, 11)
+    assert "ceph-mon" not in told.values
 
 
 def test_a_missing_file_system_is_no_alarm(

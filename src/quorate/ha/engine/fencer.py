@@ -142,7 +142,8 @@ class Fencer:
         self._last_poll: float | None = None
         self._quorate_since: float | None = None
         self._victims: dict[str, _Victim] = {}
-        self._published: Mapping[str, str] = {}
+        self._published: Mapping[str, str] | None = None
+        """None at first: the other nodes keep what this one published before a crash."""
 
     def poll(self, now: float, view: ClusterView) -> Steps[None]:
         """Advance the fencing of every absent node by one step."""
