@@ -27,6 +27,11 @@ def is_migrating(host: Host, vmid: int) -> bool:
     return guest is not None and (is_locked or guest.node != host.node)
 
 
+def is_local(host: Host, vmid: int) -> bool:
+    guest = host.cfs.guests_fresh().get(vmid)
+    return guest is not None and guest.node == host.node
+
+
 def postpone(cfs: Cfs, job: str, vmid: int) -> None:
     cfs.make_directory(DIRECTORY)
     cfs.write(_path(job, vmid), b"")

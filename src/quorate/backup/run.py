@@ -200,32 +200,35 @@ class Run:
         for vmid, outcome in zip(self._request.guests, [*self._outcomes], strict=True):
             has_quorum = await_quorum(self._host) if has_quorum else self._host.cfs.quorate()
             guest = self._host.cfs.guests_fresh().get(vmid)
+            has_failed = bool(status.read_status(self._host.cfs, vmid).error)
             if guest is None:
                 outcome.error = f"unable to find VM '{vmid}'"
                 self._log.error(f"Backup of VM {vmid} failed - {outcome.error}")
-            elif self._postpone(vmid):
+            elif self._postpone(vmid, has_failed_before=has_failed):
                 self._outcomes.remove(outcome)
             else:
                 (RepositoryBackup if context.target.repository else GuestBackup)(
                     context, guest.kind, vmid, outcome
                 ).run()
                 if outcome.error is not None:  # a migration may have taken the lock first
-                    self._postpone(vmid)
+                    self._postpone(vmid, has_failed_before=has_failed)
         if journal.entries(self._host.settings) and self._host.cfs.quorate():
             journal.recover_all(self._host, self._log)  # guests that could not be unlocked
         if self._options["cluster-config"]:
             self._outcomes.append(Outcome("config", "/etc/pve"))
             cluster_config.back_up(context, self._outcomes[-1])
 
-    def _postpone(self, vmid: int) -> bool:
+    def _postpone(self, vmid: int, *, has_failed_before: bool) -> bool:
         """Leave a migrating guest to the scheduler of its next node; return whether that was done."""
         host, job = self._host, self._request.job
         try:
             if job is None or not postponed.is_migrating(host, vmid):
                 return False
             text = f"it was being migrated, so job '{job}' tries again once it has arrived"
-            status.record_failure(host.cfs, vmid, host.clock.now(), text)
             postponed.postpone(host.cfs, job, vmid)
+            if has_failed_before and postponed.is_local(host, vmid):
+                return False  # the lock may be stale, and a warning at every run would alert nobody
+            status.record_failure(host.cfs, vmid, host.clock.now(), text)
         except CfsError as err:
             self._log.warning(f"unable to postpone the backup of VM {vmid}: {err}")
             return False

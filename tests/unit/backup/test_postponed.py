@@ -86,3 +86,13 @@ def test_manual_backup_of_a_migrating_guest_fails(world):
         world.back_up(vmid=100)
     assert "wait for its migration" in world.protection(100)["backup-error"]
     assert not (world.mount / postponed.DIRECTORY).exists()
+
+
+def test_lock_that_outlasts_a_postponement_fails_each_later_run(world):
+    world.config(100).write_text("lock: migrate\n")
+    for _ in range(3):
+        run_job(world)
+    assert [event[0].title.split()[-1] for event in world.events] == ["incomplete", "failed", "failed"]
+    assert "wait for its migration" in world.protection(100)["backup-error"]
+    world.config(100).write_text("name: web\n")
+    assert 100 in poll(world, "n1")
