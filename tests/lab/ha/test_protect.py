@@ -101,6 +101,17 @@ def test_snapshot_that_cannot_travel_and_a_target_in_maintenance_are_named(nodes
         sh(n1, "ha-manager crm-command node-maintenance disable n2")
 
 
+def test_outdated_replica_of_a_living_guest_calls_for_a_run(nodes):
+    n1, mark = nodes[0], "/etc/pve/replica-marks/100.rollback"
+    sh(n1, f"mkdir -p $(dirname {mark}); date -d 1hour +%s > {mark}")
+    try:
+        text = protection(n1, 100)["failover"]["text"]
+    finally:
+        sh(n1, f"rm {mark}")
+    assert "older than its last rollback; 'pvesr schedule-now 100-0' updates it" in text
+    assert "accept-loss" not in text
+
+
 def test_cluster_that_can_notify_nobody_has_a_finding(nodes):
     n1, n2, _ = nodes
     assert (

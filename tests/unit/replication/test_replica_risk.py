@@ -57,12 +57,13 @@ def test_replica_is_held_after_planned_work_and_beyond_the_limit(marks, options,
     risk = assess(replica, marks, alive_at=1100, **{"max_loss": None, "is_wanted": True, **options})
     assert risk.loss == loss
     assert reason in risk.hold if reason else risk.hold is None
+    assert not reason or "pvesr accept-loss 100-0" in risk.hold
 
 
 @pytest.mark.parametrize("mark", [Mark.STOP, Mark.SHUTDOWN, Mark.ROLLBACK])
 def test_change_holds_the_replica_until_the_run_that_it_causes(replicated, mark):
     mark_change(replicated.host, 100, mark)
-    assert "pvesr accept-loss 100-0" in hold(replicated)
+    assert "pvesr schedule-now 100-0" in hold(replicated)
     assert [trouble.kind for trouble in check_replication(replicated.host)] == [Kind.REPLICA_HELD]
     assert (len(replicated.round()), hold(replicated), replicated.round(60)) == (1, "", [])
 

@@ -43,7 +43,13 @@ class Risk:
 
 
 def assess(
-    replica: Replica, marks: Mapping[Mark, int], *, alive_at: int, max_loss: int | None, is_wanted: bool
+    replica: Replica,
+    marks: Mapping[Mark, int],
+    *,
+    alive_at: int,
+    max_loss: int | None,
+    is_wanted: bool,
+    is_alive: bool = False,
 ) -> Risk:
     """``alive_at``: when the guest's node last ran. ``is_wanted``: HA has been asked to start the guest."""
     stopped_at = max(marks.get(Mark.STOP, 0), marks.get(Mark.SHUTDOWN, 0))
@@ -57,6 +63,8 @@ def assess(
         reason = f"its replica is behind by more than the job's limit of {age_text(max_loss)}"
     else:
         return Risk(loss=loss, is_idle=bool(stopped_at) and not is_wanted)
+    if is_alive:  # accept-loss is refused while the guest's node is online
+        return Risk(loss=loss, hold=f"{reason}; 'pvesr schedule-now {replica.job}' updates it")
     return Risk(loss=loss, hold=f"{reason}; 'pvesr accept-loss {replica.job}' uses it anyway")
 
 
@@ -67,13 +75,18 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float) -> Risk:
     if guest is not None and marks:
         resources = ha.parse_resources(decode(_read(cfs, ha.RESOURCES_FILE)))
         is_wanted = resources.get(ha.resource_id(guest.kind, vmid), {}).get("state") == "started"
-    alive_at = int(now)
-    if guest is not None and not is_online(cfs, guest.node):
+    alive_at, is_alive = int(now), guest is not None and is_online(cfs, guest.node)
+    if guest is not None and not is_alive:
         reported = ha.parse_state(_read(cfs, f"nodes/{guest.node}/lrm_status")).get("timestamp")
         if isinstance(reported, int) and reported + REPORT_INTERVAL >= replica.time:  # else it had stopped
             alive_at = min(alive_at, reported + REPORT_INTERVAL)
     return assess(
-        replica, marks, alive_at=alive_at, max_loss=job.max_loss if job else None, is_wanted=is_wanted
+        replica,
+        marks,
+        alive_at=alive_at,
+        max_loss=job.max_loss if job else None,
+        is_wanted=is_wanted,
+        is_alive=is_alive,
     )
 
 
