@@ -87,6 +87,12 @@ def test_guest_of_failed_node_is_recovered(ha, fault, is_master, allow_warnings)
     owner = recover(ha, vm, n3)
     assert bool(n3.watchdog_resets()) == (fault is not lose_power)
     rejoin(ha, vm, n3, owner)
+    wait_for(
+        lambda: "takes no guests" not in ha.manager_status(owner).get("node_reasons", {}).get(n3.name, ""),
+        timeout=SETTLE_SECONDS,
+        what="the first report of its LRM",
+        seen=lambda: ha.describe(owner),
+    )
     owner.run(["qm", "migrate", "100", n3.name, "--online"])
     ha.wait_started(vm, n3)
     vm.check()
