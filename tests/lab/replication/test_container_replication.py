@@ -102,6 +102,21 @@ def test_container_fails_over_and_migrates_back(ct):
     assert ct.stored(ct.other) == ct.cuts(ct.node) == []
 
 
+@on("plain")
+def test_container_stays_if_its_job_is_deleted_during_a_migration(ct, allow_warnings):
+    allow_warnings("vzmigrate")
+    ct.sh("echo kept > /data/file")
+    hook = "/var/lib/vz/snippets/hook"
+    sh(ct.node, "pvesm set local --content vztmpl,snippets,images,rootdir; mkdir -p /var/lib/vz/snippets")
+    ct.node.write_file(hook, f'#!/bin/sh\ntest "$2" != pre-stop || pvesr delete {ct.job} || true\n')
+    sh(ct.node, f"chmod +x {hook}; pct set {ct.vmid} --hookscript local:snippets/hook")
+    sh(ct.other, f"install -D /bin/true {hook}")
+    assert "the job was deleted" in sh(
+        ct.node, f"pct migrate {ct.vmid} {ct.other.name} --restart", fails=True
+    )
+    assert ct.sh("cat /data/file") == "kept"
+
+
 def test_replica_follows_resize_backup_and_restore(ct):
     ct.run()
     before, runs = ct.sh("md5sum < /big"), f"pvesr run --id {ct.job} || true; " * 3

@@ -161,7 +161,8 @@ def _replication(host: Host, guest: Guest, target: str, say: Say) -> Callable[[]
     def replicate() -> None:
         try:
             with failing():
-                if (job := jobs.job_to(host, guest.vmid, target)) is None:
+                job = jobs.job_to(host, guest.vmid, target)
+                if job is None or job.remove_job:  # a run would delete the replica, and succeed
                     raise ReplicationError("the job was deleted")
                 run_locked(host, guest, job, log=say)
         except ReplicationError as err:
