@@ -1,4 +1,4 @@
-# Stands in for Proxmox VE's qm, pct and pvesm: $1 is the name. It accepts only what Proxmox VE's own migration
+# Stands in for Proxmox VE's qm, pct, pvesm and pvesr: $1 is the name. It accepts only what Proxmox VE's own migration
 # sends, and like that import does not check a stream's length. A step waits while /run/hold-STEP exists.
 set -eu
 echo "$*" >> /run/stand-in.log
@@ -23,9 +23,13 @@ import() {
 }
 
 case "$1 $2 $#" in
-"pvesm import 13")
-    test "$4 ${10} ${11} ${12} ${13}" = "btrfs -allow-rename 1 -delete-snapshot __migration__" || refuse "400 unknown option"
+"pvesm import 1"[13])
+    case "$4 ${10} ${11} ${12-} ${13-}" in
+    *fs" -allow-rename 1 -delete-snapshot __migration__" | "zfs -allow-rename 0  " | "zfs -allow-rename 0 -base "*) ;;
+    *) refuse "400 unknown option" ;;
+    esac
     shift; exec /usr/bin/pvesm "$@" ;;
+"pvesr prepare-local-job "* | "pvesr finalize-local-job "* | "pvesr set-state 4") shift; exec /usr/bin/pvesr "$@" ;;
 "pvesm import "*) shift 2; import "$@" ;;
 "pvesm free 3") step free; exec /usr/bin/pvesm free "$3" ;;
 "qm unlock 3" | "pct unlock 3" | "qm start 3" | "pct start 3") step "$2"; "/usr/bin/$1" "$2" "$3" || exit 255 ;;

@@ -1,7 +1,6 @@
 """Guests move to and from n2, whose commands are stand-ins for Proxmox VE's. Also runs the guide."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -11,19 +10,10 @@ from tests.lab.containers.support_running_containers import Ct, prepare_node
 from tests.lab.guide import PAGES, perform, read_guide
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import sh
+from tests.lab.migration.support_proxmox import disguise
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-STAND_IN = Path(__file__).with_name("proxmox_stand_in.sh")
-DISGUISE = """
-systemctl stop pvestatd
-for name in qm pct pvesm; do
-    printf '#!/usr/bin/perl\\nexec "sh", "/root/stand-in.sh", "%s", @ARGV;\\n' $name > /usr/local/sbin/$name
-    chmod +x /usr/local/sbin/$name
-done
-"""
-VERSION = """from quorate.node.host import Host
-Host().cfs.status_set("kv/version-info", b'{"version": "9.2.6", "release": "9.2", "repoid": "0123"}')"""
 HOLD_SYNC = """printf '#!/bin/sh\\nwhile test -e /run/hold-sync; do touch /run/held; sleep 0.1; done\\n' \
     > /usr/local/sbin/sync; chmod +x /usr/local/sbin/sync"""
 VM = "--kvm 0 --memory 32 --vga none --scsi0 local:0.01 --scsi1 local:0.01,format=qcow2"
@@ -39,9 +29,8 @@ def lab(laboratories):
         for node in lab.nodes:
             prepare_node(node)
         sh(n1, "pvesm set local --content images,rootdir,vztmpl")
-        n2.write_file("/root/stand-in.sh", STAND_IN.read_text())
-        sh(n2, DISGUISE + HOLD_SYNC)
-        n2.python(VERSION)
+        disguise(n2)
+        sh(n2, HOLD_SYNC)
         yield lab
 
 

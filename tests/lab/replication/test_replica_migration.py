@@ -49,6 +49,30 @@ class ReplicatedVM(MovingVM):
         assert_incremental(self.replicate(owner))
         check_disks(self.read_replica(owner, node), acknowledged=acknowledged)
 
+    def power_off(self, node):
+        """As the guest would, by ACPI."""
+        line = "o /h 0x604 0x2000"  # the firmware has not mapped the power management ports yet
+        for port, value in (
+            ("/w 0xcf8", 0x80000B40),
+            ("/w 0xcfc", 0x601),
+            ("/w 0xcf8", 0x80000B80),
+            ("/b 0xcfc", 1),
+        ):
+            self.qmp(node, "human-monitor-command", **{"command-line": f"o {port} {value:#x}"})
+        self.qmp(node, "human-monitor-command", **{"command-line": line})
+
+    def migrate_by_restart(self, source, target, meanwhile="true"):
+        """Return the exit status, the log, and the last step that the guest flushed before its shutdown."""
+        with source.start_process(["qm", "migrate", str(self.vmid), target.name, "--restart"]) as process:
+            read_until(process, "shutdown VM")
+            sh(source, meanwhile)
+            self.wait_for_progress(source)
+            self.power_off(source)
+            status, log = finish(process)
+        acknowledged = max((report.step for report in self.reports(source)), default=0)
+        source.run(["truncate", "-s", "0", self.log])
+        return status, log, acknowledged
+
     def read_replica(self, owner, node):
         volumes = self.volumes(owner)
         self.volumes = lambda _: volumes
@@ -68,6 +92,11 @@ def nodes(laboratories):
         for node in lab.nodes:
             node.systemctl("mask", "--now", "pvescheduler")  # the tests decide when a job runs
         yield lab.nodes
+
+
+@pytest.fixture(scope="module")
+def btrfs(nodes):
+    add_btrfs(nodes)
 
 
 @pytest.fixture
@@ -112,15 +141,7 @@ def test_paused_vm_arrives_with_active_disks(vm, nodes):
 def test_offline_migration_and_power_off_stay_incremental(vm, nodes):
     first, second = nodes
     vm.boot(RAW, QCOW2, scsi0=RAW)
-    line = "o /h 0x604 0x2000"  # the firmware has not mapped the power management ports yet
-    for port, value in (
-        ("/w 0xcf8", 0x80000B40),
-        ("/w 0xcfc", 0x601),
-        ("/w 0xcf8", 0x80000B80),
-        ("/b 0xcfc", 1),
-    ):
-        vm.qmp(first, "human-monitor-command", **{"command-line": f"o {port} {value:#x}"})
-    vm.qmp(first, "human-monitor-command", **{"command-line": line})
+    vm.power_off(first)
     wait_for(lambda: "stopped" in vm.qm(first, "status"), timeout=TASK_SECONDS, what="the power-off")
     vm.qm(first, "set", "--delete", "scsi0")
     log = vm.qm(first, "migrate", second.name)
@@ -129,6 +150,31 @@ def test_offline_migration_and_power_off_stay_incremental(vm, nodes):
     vm.start(second)
     vm.check_replica(second, first)
     assert len(listed(first, "local", vm.vmid)) == 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "disks", [(RAW, QCOW2, f"{RAW},replicate=0"), ("btrfs:0.015625",)], ids=["bitmap", "snapshot"]
+)
+def test_restart_migration_there_and_back_sends_only_changes(vm, nodes, btrfs, disks):
+    vm.boot(*disks[:2], **{f"scsi{number}": disk for number, disk in enumerate(disks[2:])})
+    for source, target in (nodes, nodes[::-1]):
+        status, log, acknowledged = vm.migrate_by_restart(source, target)
+        assert status == 0, log
+        assert_incremental(log)
+        vm.verify(target)
+        assert vm.reports(target)[0].step >= acknowledged
+        assert len(listed(source, disks[0][:5], vm.vmid)) == len(disks[:2])
+        vm.check_replica(target, source)
+
+
+@pytest.mark.long
+def test_restart_migration_whose_job_is_deleted_starts_the_vm_here_again(vm, nodes, allow_warnings):
+    allow_warnings("qmigrate")
+    vm.boot(RAW)
+    status, log, _ = vm.migrate_by_restart(*nodes, f"pvesr delete {vm.vmid}-0")
+    assert (status != 0, "the job was deleted" in log) == (True, True), log
+    vm.verify(nodes[0])
 
 
 @pytest.mark.long
@@ -191,8 +237,7 @@ def test_vm_with_a_snapshot_is_copied_and_the_old_replica_freed(vm, nodes):
 
 
 @pytest.mark.long
-def test_live_migration_onto_a_replica_of_snapshots(vm, nodes):
-    add_btrfs(nodes)
+def test_live_migration_onto_a_replica_of_snapshots(vm, nodes, btrfs):
     vm.boot("btrfs:0.015625", "btrfs:0.015625")
     for source, target in (nodes, nodes[::-1]):
         assert_incremental(vm.qm(source, "migrate", target.name, "--online"))

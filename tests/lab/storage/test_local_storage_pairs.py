@@ -1,33 +1,16 @@
 """Containers that migrate between two nodes with LVM or ZFS, and replication on thick LVM."""
 
-from contextlib import contextmanager
-
 import pytest
 
-from lab.cluster import wait_writable
-from lab.handmade import form_by_hand
-from tests.lab.containers.support_running_containers import Ct, prepare_node
+from tests.lab.containers.support_running_containers import Ct
 from tests.lab.replication.support_replication import sh
 from tests.lab.storage.support_lvm import speed_up
 from tests.lab.storage.support_moves import add_lvm, add_zfs
+from tests.lab.storage.support_pairs import pair
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 DISK = "local/vm-101-disk-0"
-
-
-@contextmanager
-def pair(laboratories, **options):
-    """Yield two members that run only Corosync and pmxcfs, which saves minutes."""
-    with laboratories.lab(nodes=2, daemons=False, **options) as lab:
-        for node in lab.nodes:
-            node.systemctl("unmask", "pve-cluster")
-        form_by_hand(lab, token=lab.nodes[0].required_token)
-        for node in lab.nodes:
-            wait_writable(node)
-            sh(node, "pvecm updatecerts")
-            prepare_node(node)
-        yield lab.nodes
 
 
 @pytest.fixture(scope="module")

@@ -94,6 +94,7 @@ class Outgoing(Record):
     replica_method: str = ""
     receipt: str = ""
     """Of a cold migration: what makes the names of its receipts on the target unique."""
+    to_proxmox: bool = False
 
 
 @dataclass(kw_only=True)

@@ -8,11 +8,12 @@ from typing import Final
 from quorate.config.guest import LOST_SNAPSHOT, GuestFile
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.guest import MigrationOptions
-from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.migration import disks
 from quorate.guests.migration.cold.guest import ColdGuest, LocalVolume
+from quorate.guests.migration.cold.replicas import plan_replica
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.vm.replica_plan import ReplicaPlan
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
@@ -33,27 +34,30 @@ class Copy:
 
 def plan_copies(
     host: Host, guest: ColdGuest, file: GuestFile, options: MigrationOptions, *, to_proxmox: bool
-) -> list[Copy]:
-    """Return the volumes to send. Raises MigrationError with all blockers; GuestError, CfsError."""
+) -> tuple[list[Copy], ReplicaPlan | None]:
+    """Return the volumes to send, and the replica that has the others.
+
+    Raises MigrationError with all blockers; GuestError, CfsError, StorageError.
+    """
     assert file.vmid is not None
     volumes, refused = guest.volumes(file, options)
-    refused += [
-        f"it has the replication job {job.id}: run 'pvesr delete {job.id}', and wait until it is gone"
-        for job in jobs_of(host.cfs, file.vmid)
-    ]
+    replica, blockers = plan_replica(host, file.vmid, volumes, options, to_proxmox=to_proxmox)
+    refused += blockers
     if to_proxmox:
         lost = (name for name in file if file[name].values.get("snapstate") == LOST_SNAPSHOT)
         refused += [f"snapshot '{name}' was lost in a failover: delete it with --force 1" for name in lost]
         refused += guest.misread(file)
     copies = []
     for volume in volumes:
+        if replica is not None and volume.volid in replica.selection.volumes:
+            continue
         try:
             copies.append(_copy(host, volume, options, to_proxmox=to_proxmox))
         except (MigrationError, StorageError) as err:
             refused.append(f"can't migrate volume '{volume.volid}': {err}")
     if refused:
         raise MigrationError("\n".join([*refused, "can't migrate the guest - check log"]))
-    return copies
+    return copies, replica
 
 
 def _copy(host: Host, volume: LocalVolume, options: MigrationOptions, *, to_proxmox: bool) -> Copy:

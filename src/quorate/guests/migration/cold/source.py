@@ -1,8 +1,8 @@
-"""The source of a cold migration, for VMs and containers. A running guest is shut down before any copy."""
+"""The source of a cold migration, for VMs and containers. Only replication copies a running guest."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from quorate.config.guest import GuestFile
@@ -10,6 +10,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
 from quorate.guests.migration.cold.guest import ColdGuest
 from quorate.guests.migration.cold.plan import Copy
+from quorate.guests.migration.cold.replicas import hand_over
 from quorate.guests.migration.cold.target import SNAPSHOT, ColdTarget
 from quorate.guests.migration.outgoing import OutgoingMigration, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place
@@ -30,11 +31,16 @@ class ColdSource(SourceNode):
         target: ColdTarget,
         copies: Sequence[Copy] = (),
         timeout: int | None = None,
+        replicate: Callable[[], None] | None = None,
     ) -> None:
-        """``timeout``: seconds for the shutdown; None if this process only recovers the migration."""
+        """``timeout``: seconds for the shutdown; None if this process only recovers the migration.
+
+        ``replicate`` brings the volumes in ``Outgoing.replicated`` up to date on the target.
+        """
         super().__init__(journey)
         self._record, self._target, self._copies, self._timeout = journey.record, target, copies, timeout
         self._guest, self._name = guest, f"{self._config.label} {self._vmid}"
+        self._replicate = replicate or (lambda: None)
         self._has_stayed = False
 
     def lock(self) -> None:
@@ -51,7 +57,7 @@ class ColdSource(SourceNode):
             self._copy()
 
     def mirror_disks(self) -> None:
-        """Nothing is copied while the guest runs."""
+        self._replicate()  # shortens the downtime, and fails early if the job cannot run
 
     def transfer_memory(self) -> None:
         self._host.clock.sleep(0)  # the last moment at which a request to stop costs no restart
@@ -95,6 +101,8 @@ class ColdSource(SourceNode):
 
     def leave(self, place: Place) -> None:
         self._guest.leave()
+        if place is Place.TARGET:
+            hand_over(self._journey)
         for volid in self._record.local:
             try:
                 if place is not Place.TARGET:
@@ -114,6 +122,7 @@ class ColdSource(SourceNode):
         record, renamed = self._record, {}
         with failing():
             self._guest.require_released()
+            self._replicate()
             for number, copy in enumerate(self._copies):
                 if copy.route.streams[0] in NATIVE_FORMATS:
                     self._delete_snapshot(copy.volid)

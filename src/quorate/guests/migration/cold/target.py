@@ -19,6 +19,7 @@ from quorate.config.lines import decode
 from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.volumes.stream import Meter, StreamError, pipe
 from quorate.guests.migration.cold.plan import Copy
+from quorate.guests.migration.cold.replicas import hand_over
 from quorate.guests.migration.copy import LEGACY_FINISH_TIMEOUT
 from quorate.guests.migration.outgoing import STORAGE_SECONDS, OutgoingMigration
 from quorate.guests.migration.protocol import Answer, MigrationError, UndecidedError, UnreachableError
@@ -76,11 +77,14 @@ class ColdTarget:
 
     def hold(self) -> None:
         """Proxmox VE does not flush what it imports."""
-        self._run("sync" if self._record.local else "/bin/true", LEGACY_FINISH_TIMEOUT)
+        self._run(
+            "sync" if self._record.local or self._record.replicated else "/bin/true", LEGACY_FINISH_TIMEOUT
+        )
 
     def resume(self) -> Answer:
         record, tool = self._record, TOOLS[self._record.kind]
         while (lock := self._lock()) == "migrate":
+            hand_over(self._journey)  # at once, or the target's scheduler takes the move for a failover
             try:
                 self._run(f"{tool} unlock {record.vmid}")
                 break

@@ -5,14 +5,16 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Final
 
-from quorate.guests.core.config.store import ConfigStore
-from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.core.config.store import TOOLS, ConfigStore
+from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.migration.addresses import Usual, target_address
 from quorate.guests.migration.cold.container import ColdContainer
 from quorate.guests.migration.cold.guest import ColdGuest
 from quorate.guests.migration.cold.plan import plan_copies
+from quorate.guests.migration.cold.replicas import replicate
 from quorate.guests.migration.cold.source import ColdSource
 from quorate.guests.migration.cold.target import ColdTarget
 from quorate.guests.migration.cold.vm import ColdVm
@@ -35,8 +37,12 @@ def run(
     supervise: Callable[[OutgoingMigration], AbstractContextManager[None]],
     *,
     to_proxmox: bool,
+    replicated: Guest | None,
 ) -> None:
-    """Move a stopped guest, or a running one by a restart. The caller holds the migration lock."""
+    """Move a stopped guest, or a running one by a restart. The caller holds the migration lock.
+
+    ``replicated``: the guest, to run its replication job.
+    """
     vmid, kind, node, usual = config.vmid, config.kind, options.target, Usual.of(host)
     guest = _TYPES[kind](host, vmid)
     if running := guest.is_running():
@@ -45,7 +51,7 @@ def run(
         host.cfs.require_quorate()
         file = config.read()
         config.check_lock(file)
-        copies = plan_copies(host, guest, file, options, to_proxmox=to_proxmox)
+        copies, replica = plan_copies(host, guest, file, options, to_proxmox=to_proxmox)
     address = target_address(host, node, options.network or usual.network)
     say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
     if to_proxmox:
@@ -61,11 +67,22 @@ def run(
         local=[copy.volid for copy in copies],
         original_text=file.to_text(),
         receipt=secrets.token_hex(8),
+        to_proxmox=to_proxmox,
     )
     journey = OutgoingMigration(host, record, say)
     target, timeout = ColdTarget(journey), SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout
+    run_job = None
+    if replica is not None:
+        if replicated is None:
+            raise MigrationError(
+                f"its replication job {replica.job.id} cannot run: use '{TOOLS[kind]} migrate'"
+            )
+        record.replicated = [*replica.selection.volumes]
+        record.replica_job, record.replica_method = replica.job.id, replica.selection.method
+        run_job = partial(replicate, journey, replicated, replica)
+    source = ColdSource(journey, guest, target, copies, timeout, run_job)
     with supervise(journey):
-        migrate(ColdSource(journey, guest, target, copies, timeout), target, running=running, begin=begin)
+        migrate(source, target, running=running, begin=begin)
     if target.start_failure is not None:
         raise MigrationError(
             f"it has moved to node '{node}', but does not start there: {target.start_failure}"

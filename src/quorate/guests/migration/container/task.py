@@ -39,7 +39,7 @@ SHUTDOWN_TIMEOUT: Final = 180
 def run(host: Host, guest: Guest, options: MigrationOptions, begin: Begin) -> None:
     """Migrate a container. ``options.online`` allows restarting a running one."""
     with logged(host) as say, supervised(host, guest.vmid, say) as (host, supervise):
-        if runs_cold(ConfigStore(host, guest.vmid, "lxc"), host, options, say, begin, supervise):
+        if runs_cold(ConfigStore(host, guest.vmid, "lxc"), host, options, say, begin, supervise, guest):
             return
         with failing():
             journey, work = _prepare(host, guest, options, say)

@@ -15,6 +15,7 @@ from typing import Final
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.method import Peer, Run
+from quorate.guests.core.replicas.volumes import Selection
 from quorate.guests.migration.outgoing import STORAGE_SECONDS, OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
@@ -79,14 +80,11 @@ class ReplicaTransfer:
         job, selection, is_live = self._plan.job, self._plan.selection, self._migration.record.running
         self._migration.say("replicating disk images")
         self._ask("keep_replica", volumes=selection.volumes)
-        with _replicating():
+        with replicating():
             if is_live and selection.method == "snapshot":
                 self._base = new_state(job.id)
                 VmSource(self._host, self._vmid, [*self._live.values()]).begin(self._base)
-            # The source's disks become the replica, and nothing shows that a program has written to a device
-            locations = map(Storages(self._host).location, selection.volumes)
-            compare = not is_live and selection.method == "bitmap"
-            compare = compare and any(isinstance(each, BlockDevice) for each in locations)
+            compare = not is_live and needs_comparison(self._host, selection)
             say = self._migration.say
             run_locked(self._host, self._guest, job, method=self._method, log=say, compare=compare)
         if is_live:
@@ -118,7 +116,7 @@ class ReplicaTransfer:
 
     def _send(self, *, is_paused: bool) -> int:
         host, started = self._host, self._host.clock.monotonic()
-        with _replicating():
+        with replicating():
             self._peer = self._peer or find_peer(host, self._plan.job.target, replication_network(host))
             run = Run(
                 job=self._plan.job.id,
@@ -162,6 +160,15 @@ class ReplicaTransfer:
         return tunnel.ask(command, values, STORAGE_SECONDS)
 
 
+def needs_comparison(host: Host, selection: Selection) -> bool:
+    """Return whether the last run for a stopped VM must read its disks in full. Raises StorageError.
+
+    The source's disks become the replica, and nothing shows that a program has written to a device.
+    """
+    locations = map(Storages(host).location, selection.volumes)
+    return selection.method == "bitmap" and any(isinstance(each, BlockDevice) for each in locations)
+
+
 def settle_replication(host: Host, record: Outgoing, *, has_moved: bool, has_crashed: bool = False) -> None:
     """Update the source's record and the VM's jobs after any migration. Repeatable; failures only warn.
 
@@ -195,7 +202,8 @@ def _features(host: Host, vmid: int, node: str, address: str) -> list[str]:
 
 
 @contextmanager
-def _replicating() -> Iterator[None]:
+def replicating() -> Iterator[None]:
+    """Turn the failure of a run into a MigrationError."""
     try:
         yield
     except FAILURES as err:

@@ -69,7 +69,7 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None
     """
     with logged(host) as say:
         with supervised(host, vmid, say) as (host, supervise):
-            if runs_cold(ConfigStore(host, vmid, "qemu"), host, wishes, say, begin, supervise):
+            if runs_cold(ConfigStore(host, vmid, "qemu"), host, wishes, say, begin, supervise, guest):
                 return
             journey = _prepare(host, vmid, wishes, say, guest)
             with failing():
@@ -84,14 +84,20 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None
 
 
 def runs_cold(
-    config: ConfigStore, host: Host, options: MigrationOptions, say: Say, begin: Begin, supervise: Supervise
+    config: ConfigStore,
+    host: Host,
+    options: MigrationOptions,
+    say: Say,
+    begin: Begin,
+    supervise: Supervise,
+    guest: Guest | None,
 ) -> bool:
     """Perform a VM's restart migration, or any to Proxmox VE. Return False for all others."""
     to_proxmox = runs_proxmox(host, options.target)
     if to_proxmox or (options.restart and running_pid(host.settings, config.vmid) is not None):
         from quorate.guests.migration.cold import task  # it imports both types of guests
 
-        task.run(config, host, options, say, begin, supervise, to_proxmox=to_proxmox)
+        task.run(config, host, options, say, begin, supervise, to_proxmox=to_proxmox, replicated=guest)
         return True
     return False
 
