@@ -37,9 +37,9 @@ def results_of(plan: Plan, names: Sequence[str] = (), release: str | None = None
 
 
 def print_status(results: Sequence[ShardResult]) -> None:
-    print(f"{'shard':30}{'kernel':8}{'state':14}{'last pass':12}{'commit':10}minutes")
+    print(f"{'shard':35}{'kernel':8}{'state':14}{'last pass':12}{'commit':10}minutes")
     for result in results:
-        line = f"{result.name:30}{result.shard.kernel:8}{result.state():14}"
+        line = f"{result.name:35}{result.shard.kernel:8}{result.state():14}"
         if record := result.record():
             minutes = expected_minutes(result)
             line += f"{record['date'][:10]:12}{record['commit'][:8]:10}{minutes:7.1f}"
