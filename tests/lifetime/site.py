@@ -118,7 +118,7 @@ def prepared_lab(kernel, *, ceph=False, **options):
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)
         for node in lab.nodes:
             node.systemctl("mask", "--now", "pveproxy", "pve-firewall")  # no step uses them
-            if node.has_own_kernel:  # these cover commands that run without the fork server
+            if kernel == "uml":  # covers commands without the fork server; emulated, each would take 20 s
                 node.systemctl("mask", "--now", "pvedaemon")
             node.write_file(AGENT[-1], Path(node_agent.__file__).read_text())
             sh(node, rf"head -c 65536 /dev/zero | tr '\0' '\364' > {ROM}")  # all HLT: the VM uses no CPU
