@@ -88,7 +88,9 @@ def test_manual_backup_of_a_migrating_guest_fails(world):
     assert not (world.mount / postponed.DIRECTORY).exists()
 
 
-def test_lock_that_outlasts_a_postponement_fails_each_later_run(world):
+def test_lock_that_outlasts_a_postponement_fails_each_later_run(world, monkeypatch):
+    # Here a task's error reaches the scheduler, whose own report of it would race with the assertions
+    monkeypatch.setattr("quorate.scheduler.backups.start_worker", lambda *_: None)
     world.config(100).write_text("lock: migrate\n")
     for _ in range(3):
         run_job(world)
