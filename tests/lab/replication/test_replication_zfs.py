@@ -18,10 +18,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 @pytest.fixture(scope="module")
 def nodes(laboratories):
     with laboratories.cluster(nodes=2, kernel="qemu", zfs=True, token=None) as lab:
-        for node in lab.nodes:  # they only cost time here
-            node.systemctl(
-                "stop", "pvestatd", "pveproxy", "pvedaemon", "pve-firewall", "pvescheduler", *HA_DAEMONS
-            )
+        for node in lab.nodes:  # they only cost time here, whereas pvedaemon's fork server saves it
+            node.systemctl("stop", "pvestatd", "pveproxy", "pve-firewall", "pvescheduler", *HA_DAEMONS)
         add_zfs(*lab.nodes)
         yield lab.nodes
 
