@@ -35,7 +35,10 @@ CLEANUP_SECONDS = 60
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """``expected``: its recorded seconds. ``required``: it starts even if it will miss the deadline."""
+    """``expected``: its recorded seconds. ``required``: it starts even if it will miss the deadline.
+
+    ``test``: the only test of the file to run, as ``::NAME``.
+    """
 
     group: str
     file: str
@@ -43,10 +46,12 @@ class Job:
     expected: float
     seed: int = 0
     required: bool = False
+    test: str = ""
 
     @property
     def name(self) -> str:
-        return f"{self.group}:{self.file.removeprefix('tests/').removesuffix('.py').replace('/', '.')}"
+        module = self.file.removeprefix("tests/").removesuffix(".py")
+        return f"{self.group}:{module}{self.test}".replace("/", ".")
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +111,7 @@ class _Running:
             "lab.testrun.early_failures",
             f"--report={self._report}",
         ]
-        argv += [*job.options, job.file]
+        argv += [*job.options, job.file + job.test]
         env = {**os.environ, STRICT: "1", SEED: str(job.seed), KEPT_DISKS: disks, "PYTEST_ADDOPTS": ""}
         with self._log.open("wb") as log:
             self.process = subprocess.Popen(

@@ -10,6 +10,7 @@ import secrets
 import subprocess
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 
 from lab.errors import LabError
 from lab.roots.releases import own_suite
@@ -106,20 +107,19 @@ def run_regular(plan: Plan, minutes: float, workers: int) -> int:
     deadline = time.monotonic() + 60 * minutes
     recorded, always = times.seconds_per_file("regular"), plan.files(plan.always)
     commit = Tree(plan.root).commit
-    jobs = [
-        Job(
-            "regular",
-            file,
-            ("-m", "regular"),
-            recorded.get(file, times.UNRECORDED_SECONDS),
-            0,
-            file in always,
-        )
-        for file in _regular_files(plan)
-    ]
+    tests = _regular_tests(plan)
+    required, optional = list[Job](), list[Job]()
+    for file, names in tests.items():
+        job = Job("regular", file, ("-m", "regular"), recorded.get(file, times.UNRECORDED_SECONDS))
+        if file in always:  # in a row, its tests would outlast the deadline while other workers are idle
+            required += [replace(job, required=True, test=name) for name in names]
+        else:
+            optional.append(job)
+    required.sort(key=lambda job: -job.expected)
     # Each commit has another order, so that the same files are not left out every time
-    jobs.sort(key=lambda job: (not job.required, hashlib.sha256(f"{commit}{job.file}".encode()).digest()))
-    print(f"== {len(jobs)} files of the regular tier; logs in artifacts/reports", flush=True)
+    optional.sort(key=lambda job: hashlib.sha256(f"{commit}{job.file}".encode()).digest())
+    jobs = required + optional
+    print(f"== {len(tests)} files of the regular tier; logs in artifacts/reports", flush=True)
     outcomes = []
     for outcome in run_jobs(plan.root, jobs, workers, deadline - time.monotonic()):
         _print_outcome(outcome)
@@ -129,13 +129,17 @@ def run_regular(plan: Plan, minutes: float, workers: int) -> int:
     return _print_summary(outcomes)
 
 
-def _regular_files(plan: Plan) -> list[str]:
+def _regular_tests(plan: Plan) -> dict[str, list[str]]:
+    """Return the regular tests of each file, as ``::NAME``."""
     paths = [path for path in SLOW if (plan.root / path).exists()]
-    argv = [str(VENV / "bin/pytest"), "--collect-only", "-qq", "-m", "regular", *paths]
+    argv = [str(VENV / "bin/pytest"), "--collect-only", "-q", "-m", "regular", *paths]
     done = subprocess.run(argv, cwd=plan.root, capture_output=True, text=True, check=False)
     if done.returncode:
         raise LabError(f"pytest cannot list the regular tests:\n{done.stdout}{done.stderr}")
-    return [line.partition(":")[0] for line in done.stdout.splitlines() if line.startswith("tests/")]
+    tests: dict[str, list[str]] = {}
+    for file, name in re.findall(r"^(tests/\S+?\.py)(::.+)", done.stdout, re.MULTILINE):
+        tests.setdefault(file, []).append(name)
+    return tests
 
 
 def _print_outcome(outcome: Outcome) -> None:

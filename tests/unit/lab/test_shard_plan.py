@@ -56,6 +56,11 @@ def test_core_tier_is_recorded_and_within_its_limit():
     assert sum(times.seconds_per_file("core").values()) <= times.CORE_SECONDS
 
 
+def test_files_that_ci_always_runs_are_recorded():
+    """Without a record, a slow machine interrupts them as if they hung."""
+    assert set(PLAN.files(PLAN.always)) - set(times.seconds_per_file("regular")) == set()
+
+
 def test_every_guarantee_cites_a_core_test():
     core = {name for test in core_tests() for name in test}
     assert len(GUARANTEES) >= 23

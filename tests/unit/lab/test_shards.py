@@ -181,6 +181,22 @@ def test_regular_tier_without_time_runs_the_required_files_and_names_the_rest(re
     assert "NOT RUN, for lack of time: tests/lab/test_b.py" in capsys.readouterr().out
 
 
+def test_required_tests_of_one_file_run_side_by_side(repo):
+    meeting = """
+import glob, time
+@pytest.mark.parametrize("number", [1, 2])
+def test_meets(number):
+    os.mkdir(f"artifacts/arrived-{number}")
+    deadline = time.monotonic() + 60
+    while len(glob.glob("artifacts/arrived-*")) < 2:
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+"""
+    repo.commit({"tests/lab/test_a.py": HEADER + A + meeting})
+    assert shards.run_regular(read_plan(repo.root), 0, workers=2) == 0
+    assert set(repo.ran()) == {"test_regular", "test_meets[1]", "test_meets[2]"}
+
+
 def test_regular_tier_interrupts_a_file_that_hangs_and_fails(repo, monkeypatch, capsys):
     repo.commit({"tests/lab/test_a.py": HEADER + A + "import time\ndef test_hangs(): time.sleep(100)\n"})
     monkeypatch.setattr(times, "UNRECORDED_SECONDS", 0)
