@@ -75,6 +75,11 @@ def request_refresh(cfs: Cfs) -> str:
     return request
 
 
+def own_refresh_request(cfs: Cfs) -> str:
+    """Return the ID of this node's last request; empty if there is none. Raises CfsError."""
+    return (cfs.status_get(REFRESH_KEY) or b"").rstrip(b"\0").decode()
+
+
 def refresh_requests(cfs: Cfs) -> set[str]:
     """Return the ID of each node's last request. Raises CfsError."""
     return {value.rstrip(b"\0").decode() for value in cfs.status_of_all(REFRESH_KEY).values()}

@@ -13,8 +13,7 @@ from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.plan import is_active
 from quorate.guests.replication.status import read_status
 from quorate.health.mutes import read_mutes
-from quorate.health.refresh import refresh
-from quorate.health.reports import request_refresh
+from quorate.health.refresh import Refresh, refresh
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
 from quorate.protection.node_facts import read_node_facts
@@ -58,17 +57,18 @@ class Gate:
 
     def __init__(self, host: Host) -> None:
         self._host, self._since = host, int(host.clock.now())
-        self._request, self._due = "", 0.0
+        self._request: Refresh | None = None
+        self._due = 0.0
         self._is_fresh = False
         self._replicated: set[str] = set()
 
     def problems(self) -> dict[str, str]:
         host = self._host
         if not self._request or (self._is_fresh and host.clock.monotonic() >= self._due):
-            self._request, self._due = request_refresh(host.cfs), host.clock.monotonic() + REFRESH_SECONDS
+            self._request, self._due = Refresh(host.cfs), host.clock.monotonic() + REFRESH_SECONDS
         if not self._is_fresh:
             verdict = read_verdict(host.settings)
-            reporting = verdict.refreshed(self._request) & verdict.current.keys()
+            reporting = self._request.answered(verdict) & verdict.current.keys()
             if silent := sorted({host.node, *verdict.current} - reporting):
                 return {"reports": f"the health checks of {', '.join(silent)}"}
             self._is_fresh = True
