@@ -485,7 +485,7 @@ class Kind(Enum):
     BACKUP_OVERDUE = (
         _WARNING,
         "a guest's backup is overdue",
-        "Its job did not get to it: the node was down, the job failed before, or it runs for too long.",
+        "Its node was down, its job failed or runs for too long, or the job's schedule has just changed.",
     )
     BACKUP_INTERRUPTED = (
         _WARNING,

@@ -133,7 +133,7 @@ def backup_answer(facts: BackupFacts) -> Answer:
         return Answer("none", text, None, details)
     problems = {
         "BACKUP_FAILED": status.error and f"the newest attempt failed: {status.error}",
-        "BACKUP_OVERDUE": facts.is_overdue and "two runs were missed",
+        "BACKUP_OVERDUE": facts.is_overdue and "by its schedule, two runs are overdue",
         "BACKUP_JOB_INVALID": facts.job_problem,
         "RESTORE_TEST_FAILED": _test_failure(facts),
         "RESTORE_TEST_OVERDUE": facts.is_test_overdue and "two restore tests were missed",

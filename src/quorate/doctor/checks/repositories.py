@@ -107,4 +107,4 @@ def _lateness(storage: Storage, state: RepositoryState, now: float) -> str | Non
         return f"'maintenance' is invalid: {err}"
     if (first := schedule.next_after(state.maintained)) is None:
         return "its schedule has no further event"
-    return "two runs were missed" if (schedule.next_after(first) or first) < now else None
+    return "two runs are overdue" if (schedule.next_after(first) or first) < now else None
