@@ -16,7 +16,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
-from quorate.guests.core.replicas.jobs import editing, find_job, jobs_of
+from quorate.guests.core.replicas.jobs import editing, find_job, job_to, jobs_of
 from quorate.guests.core.replicas.left_snapshots import forget_left
 from quorate.guests.core.replicas.marks import STOPS, Mark, clear_marks, last_change, read_marks
 from quorate.guests.core.replicas.method import (
@@ -298,6 +298,16 @@ def run_locked(
         runner.run(job, log=log, compare=compare)
     finally:
         runner.close()
+
+
+def update_replica(
+    host: Host, guest: Guest, target: str, log: Callable[[str], None], *, compare: bool = False
+) -> None:
+    """Run the guest's job to ``target``, as it is configured now; see `Runner`."""
+    job = job_to(host, guest.vmid, target)
+    if job is None or job.remove_job:  # a run would delete the replica, and succeed
+        raise ReplicationError("the job was deleted")
+    run_locked(host, guest, job, log=log, compare=compare)
 
 
 def settle_replica(host: Host, guest: Guest) -> None:

@@ -9,7 +9,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.replication import Job
 from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.core.replicas.errors import ReplicationError
-from quorate.guests.core.replicas.jobs import find_job, jobs_of
+from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.core.replicas.marks import Mark, clear_marks, read_marks
 from quorate.guests.core.replicas.method import Peer
 from quorate.guests.core.replicas.plan import is_fast
@@ -22,7 +22,7 @@ from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.vm.replica_plan import ReplicaPlan
 from quorate.guests.migration.vm.replica_source import needs_comparison, replicating, settle_replication
 from quorate.guests.replication.handover import after_migration
-from quorate.guests.replication.run import run_locked
+from quorate.guests.replication.run import update_replica
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 
@@ -71,11 +71,8 @@ def replicate(journey: OutgoingMigration, guest: Guest, plan: ReplicaPlan) -> No
     host = journey.host
     journey.say("replicating disk images")
     with replicating():
-        job = find_job(host.cfs, plan.job.id)
-        if job is None or job.remove_job:  # a run would delete the replica, and succeed
-            raise ReplicationError("the job was deleted")
         compare = not guest.is_running() and needs_comparison(host, plan.selection)
-        run_locked(host, guest, job, log=journey.say, compare=compare)
+        update_replica(host, guest, plan.job.target, journey.say, compare=compare)
 
 
 def hand_over(journey: OutgoingMigration) -> None:

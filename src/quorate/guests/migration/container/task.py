@@ -27,7 +27,7 @@ from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.vm.task import Begin, logged, runs_cold, supervised
-from quorate.guests.replication.run import run_locked
+from quorate.guests.replication.run import update_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -161,10 +161,7 @@ def _replication(host: Host, guest: Guest, target: str, say: Say) -> Callable[[]
     def replicate() -> None:
         try:
             with failing():
-                job = jobs.job_to(host, guest.vmid, target)
-                if job is None or job.remove_job:  # a run would delete the replica, and succeed
-                    raise ReplicationError("the job was deleted")
-                run_locked(host, guest, job, log=say)
+                update_replica(host, guest, target, say)
         except ReplicationError as err:
             raise MigrationError(f"replication to node '{target}' failed: {err}") from err
 
