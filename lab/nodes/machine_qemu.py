@@ -131,6 +131,7 @@ def ensure_debian_kernel() -> Path:
     target = CACHE / f"kernel-{own_suite()}-{hashlib.sha256(BUILD.encode()).hexdigest()[:12]}"
     with building(target, "the nodes' kernel", BUILD_MIB) as partial:
         if partial:
+            ensure_packages(["kmod"])
             archive = Archive()
             archive.update()
             archive.unpack([archive.dependency("linux-image-amd64", r"linux-image-\d.*")], partial)
