@@ -215,6 +215,20 @@ def _migrate(seen, node):
     return f"$g migrate $id {node} {options if seen.process else ''}"
 
 
+def _restart_targets(world, seen):
+    is_possible = seen.is_vm and seen.process == "running" and seen.requested in ("", "ignored")
+    return _others(world, seen) if is_possible else []
+
+
+def _migrate_by_restart(_seen, node):
+    """The VMs ignore a shutdown request, so this ends QEMU in their place."""
+    obey = "case $line in *'shutdown VM'*) sleep 1; pkill -F /run/qemu-server/$id.pid;; esac"
+    return (
+        f"set -o pipefail; qm migrate $id {node} --restart --timeout 60 2>&1"
+        f' | while read -r line; do echo "$line"; {obey}; done'
+    )
+
+
 def _new_jobs(world, seen):
     if seen.job or not all(_can_replicate(seen, volume) for volume in seen.disks.values()):
         return []
@@ -338,6 +352,7 @@ OPERATIONS = {
         is_task=True,
     ),
     "migrate": Operation(4, _others, _migrate, is_task=True),
+    "restart-migrate": Operation(2, _restart_targets, _migrate_by_restart, is_task=True),
     "protect": Operation(
         20,
         _new_jobs,

@@ -5,7 +5,7 @@ import pytest
 from tests.lifetime.admin import BLOCK_STORAGES
 from tests.lifetime.operations import storages_for
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
-from tests.lifetime.steps import parse_steps
+from tests.lifetime.steps import Step, parse_steps
 from tests.support.seeds import seed_of_run
 
 STEPS = 30
@@ -50,6 +50,19 @@ write 100 scsi0
 power-cut n3
 return n3
 replicate 100
+"""
+STEPS_WITH_RESTARTS = """
+create {id} n1 {storage}
+start {id}
+protect {id} n2 manual
+replicate {id}
+write {id} scsi0
+restart-migrate {id} n3
+write {id} scsi0
+replicate {id}
+backup {id} snapshot repo
+write {id} scsi0
+restart-migrate {id} n2
 """
 STEPS_WITH_REPOSITORY = """
 create {id} n1 {storage}
@@ -127,6 +140,29 @@ def test_replication_resumes_after_a_failover_from_a_node_that_never_had_a_repli
         assert "btrfs:100/vm-100-lost-" in player.run("n3", "pvesr lost").stdout
 
     assert run(steps, ARTIFACTS / "test-third-node").findings == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_replicated_vms_survive_interrupted_restart_migrations():
+    def steps(player):
+        for vmid, storage in (("100", "dir"), ("101", "btrfs")):
+            player.failed.clear()
+            yield from parse_steps(STEPS_WITH_RESTARTS.format(id=vmid, storage=storage))
+            assert not player.failed
+            for how, share in (("kill", 0.4), ("kill", 0.6), ("kill", 0.8), ("stop", 0.6)):
+                target = player.world.view.guests[vmid].job["target"]
+                delay = round(share * player.durations["restart-migrate"], 2)
+                yield Step("write", (vmid, "scsi0"))
+                yield Step("restart-migrate", (vmid, target), how, delay)
+                seen = player.world.view.guests[vmid]
+                assert (seen.process, bool(seen.lock)) == ("running", False)
+            player.failed.clear()
+            yield from parse_steps(f"replicate {vmid}\nmanage {vmid}")
+            assert not player.failed
+        yield from parse_steps(f"power-cut {seen.node}\nreturn {seen.node}")
+
+    assert run(steps, ARTIFACTS / "test-restarts").findings == []
 
 
 @pytest.mark.long
