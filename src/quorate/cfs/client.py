@@ -144,7 +144,13 @@ class Cfs:
         self._daemon = daemon or shared_client(settings)
 
     def mounted(self) -> bool:
-        return (self.root / "local").is_symlink()
+        """False also for the dead mount of a killed pmxcfs."""
+        try:
+            return (self.root / "local").is_symlink()
+        except OSError as err:
+            if err.errno in DISCONNECTED:
+                return False
+            raise
 
     def quorate(self) -> bool:
         """Mounted and writable: the file system clears write bits when it has no quorum."""

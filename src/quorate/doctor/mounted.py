@@ -49,7 +49,7 @@ class Pve:
 def read_pve(host: Host) -> Pve:
     """Read the facts in /etc/pve. Raises CfsError, OSError."""
     cfs = host.cfs
-    if not cfs.mounted():
+    if not (cfs.root / "local").is_symlink():  # unlike Cfs.mounted, this raises the error of a dead mount
         return Pve(mounted=False)
     directories = [path.name for path in cfs.root.glob("nodes/*")]
     own = (certs.CA_CERTIFICATE, certs.node_certificate(host.node), f"nodes/{host.node}/pveproxy-ssl.pem")

@@ -426,3 +426,13 @@ def test_lease_of_a_standalone_node_survives_a_killed_daemon() -> None:
             assert evaluate("lease.release(), lease.error, lock_identity(cfs, lease.name)") == str(
                 (None,) * 3
             )
+
+
+def test_mount_of_a_killed_daemon_counts_as_not_mounted() -> None:
+    """Nothing has looked at ``local`` yet, so the kernel cannot answer from its cache."""
+    with a_world() as world:
+        world.stop(world.start(), signal.SIGKILL)
+        argv = [*world.entering(), sys.executable, "-c", HOLDER, str(world.root)]
+        question = "cfs.mounted(), lease.acquire(), lease.error"
+        answer = subprocess.check_output(argv, input=question, text=True, timeout=60)
+    assert answer.strip() == str((False, False, "the cluster file system is not mounted"))

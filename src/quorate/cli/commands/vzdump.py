@@ -18,7 +18,7 @@ from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.operation_commands import ROOT, refusal
 from quorate.cli.framework.options import UsageError, full_help, parse
 from quorate.cli.framework.program import run_command_line
-from quorate.cli.framework.root_commands import NOT_MOUNTED
+from quorate.cli.framework.root_commands import NOT_MOUNTED, is_mounted
 from quorate.cli.framework.taskoutput import follow
 from quorate.schema import ApiError, Array, Context, Parameters, String
 from quorate.schema.formats import split_list
@@ -72,7 +72,7 @@ def _parse(argv: Sequence[str]) -> dict[str, Any]:
 def _run(settings: Settings, values: dict[str, Any]) -> int:
     if os.geteuid() != 0:
         raise CommandFailed("please run as root")
-    if not (settings.mountpoint / "local").is_symlink():
+    if not is_mounted(settings):
         raise CommandFailed(NOT_MOUNTED)
     node, stdout = local_node(), None
     if values.get("node", node).lower() != node.lower():

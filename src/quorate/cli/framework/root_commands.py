@@ -89,5 +89,10 @@ def _prepare(command: Command, settings: Settings) -> None:
         return
     if os.geteuid() != 0:
         raise CommandFailed("please run as root")
-    if command.mounted and not (settings.mountpoint / "local").is_symlink():
+    if command.mounted and not is_mounted(settings):
         raise CommandFailed(NOT_MOUNTED)
+
+
+def is_mounted(settings: Settings) -> bool:
+    """As `Cfs.mounted`, without importing the client."""
+    return os.path.islink(settings.mountpoint / "local")  # noqa: PTH114 - pathlib raises on a dead mount

@@ -28,7 +28,7 @@ from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTre
 from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.operation_commands import Entry, operation_command
 from quorate.cli.framework.program import run_command_line
-from quorate.cli.framework.root_commands import NOT_MOUNTED, tree_with_help
+from quorate.cli.framework.root_commands import NOT_MOUNTED, is_mounted, tree_with_help
 from quorate.schema import Array, Boolean, Operation, Parameters, String
 from quorate.schema.formats import FINGERPRINT_PATTERN
 
@@ -90,7 +90,7 @@ def _prepare(command: Command, settings: Settings) -> None:
             print("UNKNOWN: please run as root")
             raise SystemExit(pvecm_doctor.UNKNOWN)
         raise CommandFailed("please run as root")
-    if command.mounted and not (settings.mountpoint / "local").is_symlink():
+    if command.mounted and not is_mounted(settings):
         raise CommandFailed(NOT_MOUNTED)
 
 
