@@ -203,3 +203,23 @@ def test_replica_whose_update_fails_halfway_is_withdrawn(cluster):
     sh(n1, "pvesr run --id 121-0")
     wait_for_replica(n1, 121, n2)
     assert first_byte(n2, disk(121)) == 2
+
+
+def test_ha_starts_a_guest_during_a_long_run(cluster):
+    n1, n2, _ = cluster.nodes
+    sh(n1, "qm create 130 --kvm 0 --memory 32 --vga none --freeze 1 --virtio0 local:1")
+    sh(n1, f"head -c 300M /dev/urandom | dd of=$(pvesm path {disk(130)}) bs=1M conv=notrunc")
+    sh(n1, "pvesr create-local-job 130-0 n2 --schedule yearly --rate 1")
+    wait_for(lambda: "vm-130" in sh(n2, "pvesm list local"), timeout=180, period=2, what="the first run")
+    sh(n1, "pvesr update 130-0 --delete rate; ha-manager add vm:130 --max_restart 0 --max_relocate 0")
+    wait_started(cluster, 130, n1)
+    write(n1, 130, 7)
+    wait_for(
+        lambda: "130" in sh(n1, "ls /etc/pve/nodes/n2/replicas || true"),
+        timeout=600,
+        period=3,
+        what="the replica",
+    )
+    sh(n1, "pvesr run --id 130-0")
+    checksum = f"md5sum < $(pvesm path {disk(130)})"
+    assert (first_byte(n2, disk(130)), sh(n2, checksum)) == (7, sh(n1, checksum))

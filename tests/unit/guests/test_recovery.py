@@ -7,11 +7,12 @@ from quorate.config.guest import GuestFile
 from quorate.config.storage import parse_storages
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.migration import leftovers, server
 from quorate.guests.migration.agent import Agent
 from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.incoming import Incoming, Stage
-from quorate.guests.migration.protocol import Answer, Place
+from quorate.guests.migration.protocol import Answer, MigrationError, Place
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.recovery import settle_interrupted, settle_owned
 from quorate.guests.migration.vm import source
@@ -260,3 +261,21 @@ def test_agent_of_a_dead_source_cleans_up_only_its_own_migration(host, monkeypat
         patch.setattr(server.os, "dup2", lambda *_: None)
         assert server.serve_guest(host, 100, new_agent) == 0
     assert (has_record(host), disks[0].exists()) == (repeated, repeated)
+
+
+def test_replication_run_blocks_an_ha_start_only_after_an_interrupted_migration(host):
+    put(host, "n1", "")
+    with guest_lock(host, 100, 0):
+        settle_owned(host, 100)
+        outgoing(host)
+        with pytest.raises(MigrationError, match="is under way"):
+            settle_owned(host, 100)
+
+
+@pytest.mark.parametrize("fenced", ["n1", "n2"])
+def test_replication_run_does_not_block_the_first_start_after_a_recovery(host, fenced):
+    put(host, fenced, "")
+    take_over(host, 100, fenced, "n1")
+    with guest_lock(host, 100, 0):
+        settle_owned(host, 100)
+    assert recovery_notes.noted_guests(host.cfs, "n1") == []

@@ -61,16 +61,19 @@ def discard_after_recovery(host: Host, vmid: int) -> None:
     """Discard what an HA recovery of the VM has outdated on this node. Raises MigrationError."""
     with failing():
         is_outdated = recovery_notes.is_outdated(host.cfs, vmid, host.node)
-    if is_outdated:
+    if is_outdated and _has_leftovers(host.settings, vmid):
         with migration_lock(host, vmid):
             discard_outdated(host, vmid)
+    elif is_outdated:
+        _remove_note(host, vmid)
 
 
 def settle_owned(host: Host, vmid: int, kind: str = "qemu") -> None:
     """Resolve any interrupted migration of a guest that this node owns. Raises MigrationError."""
     with failing():
         host.cfs.require_quorate()
-        ConfigStore(host, vmid, kind).read_content()
+        lock = ConfigStore(host, vmid, kind).read().current.values.get("lock")
+        is_noted = recovery_notes.read_note(host.cfs, vmid, host.node) is not None
     discard_after_recovery(host, vmid)
     if not wait_until(
         lambda: not (Arriving.path(host.settings, vmid).exists() and is_served(host.settings, vmid)),
@@ -79,7 +82,20 @@ def settle_owned(host: Host, vmid: int, kind: str = "qemu") -> None:
         host.clock,
     ):
         raise MigrationError(f"a migration of VM {vmid} to this node has not finished")
-    _settle(host, vmid)
+    if lock == "migrate" or _has_leftovers(host.settings, vmid):
+        _settle(host, vmid)
+    elif is_noted:
+        _remove_note(host, vmid)
+
+
+def _has_leftovers(settings: Settings, vmid: int) -> bool:
+    """Without any, a start must not need the migration lock: a replication run can hold it for hours."""
+    return is_interrupted(settings, vmid) or Outgoing.path(settings, vmid).exists()
+
+
+def _remove_note(host: Host, vmid: int) -> None:
+    with failing():
+        recovery_notes.remove_note(host.cfs, vmid, host.node)
 
 
 def _settle(host: Host, vmid: int) -> None:
