@@ -102,9 +102,8 @@ def cleanups():
     """Yield the killed tasks whose watcher is still at work, and the guests that are being replicated."""
     for link in Path("/proc").glob("[0-9]*/fd/1"):
         with suppress(OSError):
-            if (name := link.readlink().name).startswith("UPID:") and "python" in text_of(
-                link.parents[1] / "comm"
-            ):
+            program = link.parents[1] / "exe"  # a forked command's comm is the command's name
+            if (name := link.readlink().name).startswith("UPID:") and "python" in program.readlink().name:
                 yield name
     held_files = text_of("/proc/locks").split()
     for path in Path("/run/lock/pve-manager").glob("pve-migrate-*"):
