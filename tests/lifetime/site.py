@@ -151,7 +151,8 @@ def _create_storages(node, storages):
     if "zfs" in storages:
         create = "zpool create -o cachefile=none tank /srv/zfs.img; zfs create tank/attic"
         sh(node, f"modprobe zfs; truncate -s 1G /srv/zfs.img; {create}")
-        at_boot += ["modprobe zfs", "zpool list tank || zpool import -o cachefile=none -d /srv tank"]
+        at_boot += ["modprobe zfs", "zpool list tank || zpool import -N -o cachefile=none -d /srv tank"]
+        at_boot += ["zfs mount -a || sleep 5", "zfs mount -a"]  # quorate may be mounting a late pool too
         at_boot += ["/usr/libexec/lxc/lxc-apparmor-load"]
     return at_boot
 

@@ -93,10 +93,14 @@ def mount(host: Host, dataset: str, path: Path, what: str) -> None:
             " correct that property, or the storage's option 'mountpoint'"
         )
     mount_parents(host, dataset, what)
+    _mount(host, dataset, str(path), what)
+
+
+def _mount(host: Host, dataset: str, path: str, what: str) -> None:
     try:
         zfs.change(["mount", dataset], what)
     except StorageError:
-        if mounts(host).get(str(path)) != dataset:  # otherwise a concurrent activation won
+        if mounts(host).get(path) != dataset:  # otherwise a concurrent activation won
             raise
 
 
@@ -108,7 +112,7 @@ def mount_parents(host: Host, dataset: str, what: str) -> None:
             continue
         values = zfs.properties(parent, "canmount,mountpoint", what)
         if values["canmount"] == "on" and values["mountpoint"].startswith("/"):
-            zfs.change(["mount", parent], what)
+            _mount(host, parent, values["mountpoint"], what)
 
 
 def _check_key(values: dict[str, str], what: str) -> None:

@@ -59,17 +59,18 @@ def mount_pool(parent: str, what: str) -> None:
     pool = parent.partition("/")[0]
     datasets = file_systems(pool, what)
     roots = {dataset.mountpoint for dataset in datasets if dataset.name in (pool, parent)} - {"/"}
-    errors = []
+    errors = {}
     for dataset in sorted(datasets, key=lambda dataset: dataset.mountpoint):
         is_wanted = dataset.awaits_mount and not dataset.is_locked and not _VOLUME.search(dataset.name)
         if is_wanted and any(map(Path(dataset.mountpoint).is_relative_to, roots)):
             try:
                 run_tool(["zfs", "mount", dataset.name], what)
             except ToolError as err:
-                if "already mounted" not in err.stderr:
-                    errors.append(err.stderr.strip())
-    if errors:
-        raise StorageError(f"{what}: {'; '.join(errors)}")
+                errors[dataset.name] = err.stderr.strip()
+    # A concurrent activation may have mounted them
+    after = file_systems(pool, what) if errors else []
+    if failures := [errors[each.name] for each in after if each.awaits_mount and each.name in errors]:
+        raise StorageError(f"{what}: {'; '.join(failures)}")
 
 
 def pool_state(settings: Settings, pool: str) -> str | None:
