@@ -25,7 +25,7 @@ _VM = f"--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1
 @dataclass(frozen=True)
 class Operation:
     weight: float
-    """How often it is chosen; 0 for the repairs, which `admin` makes when they are due."""
+    """How often it is chosen; 0 for repairs, which `admin` makes when due, and for scripted steps."""
     choices: Callable
     """(world, seen) -> the argument lists that make sense now."""
     command: Callable
@@ -352,7 +352,7 @@ OPERATIONS = {
         is_task=True,
     ),
     "migrate": Operation(4, _others, _migrate, is_task=True),
-    "restart-migrate": Operation(2, _restart_targets, _migrate_by_restart, is_task=True),
+    "restart-migrate": Operation(0, _restart_targets, _migrate_by_restart, is_task=True),
     "protect": Operation(
         20,
         _new_jobs,
