@@ -110,6 +110,13 @@ def test_switching_off_leaves_no_timers_and_survives_an_outage() -> None:
     assert not any(key[0] == "timers" for key in world.newest().copy.files)
 
 
+def test_lrm_that_wakes_up_just_before_its_reset_does_not_disown_its_guest() -> None:
+    stall = (45, "trap", "AcquireLock", 0, "pause", 45, "n2")
+    world = play(scenario(stall, device_seconds=30, stay_off=("n2",), seconds=250))
+    assert [name for _, name, _ in world.resets] == ["n2"]
+    assert len(world.guests.running["vm:100"]) == 1
+
+
 def check_seed(seed: int) -> None:
     if (violation := violation_of(generate_fast(seed))) is not None:
         pytest.fail(f"{violation}\n{describe(shrink(generate_fast(seed)))}\nreplay: {REPLAY} {seed}")

@@ -36,7 +36,8 @@ class GuardedLock:
         """The watchdog has only just failed, which is also how an imminent reset looks."""
         self.timers = HolderTimers(name)
         self._fast: FastView | None = None
-        self._failed_at = 0.0
+        self._failed_at: float | None = 0.0
+        """None until the next round: the one that failed may have stalled long after it read the clock."""
         self._policy = policy
         self._renewed_at = 0.0
         self._attempted = False
@@ -46,6 +47,8 @@ class GuardedLock:
 
     def begin_round(self, now: float) -> None:
         self._attempted = False
+        if self._failed_at is None:
+            self._failed_at = now
         self.may_be_reset = self.watchdog_error is not None and now - self._failed_at < RESET_WINDOW
 
     def recheck(self) -> None:
@@ -140,7 +143,7 @@ class GuardedLock:
     def _fail(self, now: float, err: EffectError) -> Steps[None]:
         self._prepared, self._retry_at = False, now + WATCHDOG_RETRY_INTERVAL
         if self.watchdog_error is None:
-            self.may_be_reset, self._failed_at = True, now
+            self.may_be_reset, self._failed_at = True, None
         if (error := f"no working watchdog: {err}") != self.watchdog_error:
             self.watchdog_error = error
             yield from Report(error, level="error")
