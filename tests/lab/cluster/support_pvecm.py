@@ -274,3 +274,9 @@ def assert_login_works(*nodes: Node) -> None:
         url = f"https://{node.address()}:8006/api2/json/access/ticket"
         response = node.run(["curl", "--silent", "--insecure", "--include", "--data", form, url]).stdout
         assert '"PVE:root@pam:' in response, f"{node.name}: {response}"
+
+
+def api_requests(server: Node, client: Node) -> list[str]:
+    """Return one client's lines of the access log. The members' health checks appear there at any time."""
+    lines = server.read_file("/var/log/pveproxy/access.log").splitlines()
+    return [line for line in lines if line.startswith(f"{client.address()} ")]

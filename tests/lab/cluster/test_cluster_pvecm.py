@@ -16,6 +16,7 @@ from lab.roots.base import ROOT_PASSWORD
 from tests.lab.cluster.support_pvecm import (
     Terminal,
     add,
+    api_requests,
     assert_as_before,
     can_ssh,
     configured,
@@ -48,7 +49,7 @@ def pvecm(node: Node, *words: str) -> tuple[int, str, str]:
 
 def test_join_asks_at_the_terminal_and_a_no_sends_nothing(lab: Lab) -> None:
     n1, n2 = lab.node("n1"), lab.node("n2")
-    before, requests = state(n2), ticket_requests(n1)
+    before, requests = state(n2), api_requests(n1, n2)
     with Terminal(n2, "pvecm add 10.77.0.1") as terminal:
         terminal.expect("Please enter superuser (root) password for '10.77.0.1': ")
         terminal.type(f"{ROOT_PASSWORD}\r")
@@ -59,7 +60,7 @@ def test_join_asks_at_the_terminal_and_a_no_sends_nothing(lab: Lab) -> None:
         terminal.expect("Fingerprint not verified, abort!")
         assert terminal.end() == USAGE_STATUS
     assert ROOT_PASSWORD not in terminal.output
-    assert ticket_requests(n1) == requests
+    assert api_requests(n1, n2) == requests
     assert_as_before(n2, before)
 
 
@@ -460,8 +461,3 @@ def test_what_needs_a_cluster_says_that_there_is_none(laboratories: Laboratories
         text += " - is this node part of a cluster?\n"
         for words in (["status"], ["nodes"], ["expected", "1"]):
             assert pvecm(n1, *words) == (2, "", text)
-
-
-def ticket_requests(node: Node) -> int:
-    """How many logins the node's API has answered."""
-    return node.read_file("/var/log/pveproxy/access.log").count("/access/ticket")

@@ -27,6 +27,7 @@ from tests.lab.cluster.support_corosync import wait_reloaded
 from tests.lab.cluster.support_pvecm import (
     Terminal,
     add,
+    api_requests,
     assert_as_before,
     configured,
     start_add,
@@ -97,11 +98,11 @@ def remove_drop_in(node: Node, unit: str) -> None:
 @pytest.mark.usefixtures("unchanged")
 def test_with_a_wrong_fingerprint_no_password_leaves_the_node(lab: Lab) -> None:
     n1, n2 = lab.node("n1"), lab.node("n2")
-    log = n1.read_file("/var/log/pveproxy/access.log")
+    before = api_requests(n1, n2)
     status, output = add(n2, n1, *LINK, pin=":".join(["0F"] * 32))
     assert status == 255
     assert f"fingerprint '{fingerprint(n1)}' not verified, abort!" in output
-    assert n1.read_file("/var/log/pveproxy/access.log") == log
+    assert api_requests(n1, n2) == before
 
 
 @pytest.mark.usefixtures("unchanged")
@@ -111,6 +112,7 @@ def test_a_wrong_password_is_refused_by_the_cluster(lab: Lab, allow_warnings: Ca
     assert status == 255
     assert "401 authentication failure" in output
     assert "not-it" not in output
+    assert "/access/ticket" in api_requests(lab.node("n1"), lab.node("n2"))[-1]
 
 
 @pytest.mark.usefixtures("unchanged")
