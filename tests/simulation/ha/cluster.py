@@ -46,6 +46,8 @@ class Copy:
         self.up = False
         self.settled = False
         self.outlived: frozenset[str] = frozenset()
+        self.has_minority_writes = False
+        """It has changes that were made while most daemons were down, and that those still lack (G5)."""
         self.seen: dict[str, float] = {}
         """When each lock's timer started."""
         self.caught_up_at = 0.0
@@ -145,6 +147,8 @@ class Cluster:
                 self._synchronise(node, max(node.group, key=lambda each: each.copy.version))
         for node in self.nodes.values():
             self._update_quorum(node)
+            if node.copy.up and node.quorate and self.is_replicated(node):
+                node.copy.has_minority_writes = False
             node.inputs_changed(None)
         self.world.invariants.note_health()
 
@@ -185,7 +189,7 @@ class Cluster:
             for key in [*own.files, *newest.files]:
                 if own.files.get(key) != newest.files.get(key):
                     own.put(key, newest.files.get(key), self.clock.now)
-        own.version = newest.version
+        own.version, own.has_minority_writes = newest.version, newest.has_minority_writes
 
     def ballot(self, node: Node) -> Ballot:
         return Ballot(
@@ -217,7 +221,9 @@ class Cluster:
             self.world.log(f"{node.name} is cut off, and alone has its write of {key}")
             node.cut_at_next_write, receivers = None, [node]
             self.cut([node.name], seconds)
+        is_minority = len(node.group) < len(node.ring) and not self.is_replicated(node)
         for each in receivers:
+            each.copy.has_minority_writes |= is_minority
             each.copy.put(key, value, self.clock.now)
             each.copy.version += 1
             each.inputs_changed(key)

@@ -108,6 +108,8 @@ class Invariants:
                 each.copy.files["trusted",] = self._trusted
 
     def copy_replaced(self, node: Node, newest: Copy) -> None:
+        if node.copy.files.get(("trusted",)) == self._trusted != newest.files.get(("trusted",)):
+            self._had_minority_writer |= newest.has_minority_writes
         if not self.was_forced and self.world.scenario.quorum != "two_node":
             return
         if node.copy.lock(MANAGER_LOCK) != newest.lock(MANAGER_LOCK):
@@ -197,6 +199,8 @@ class Invariants:
             old = before.get(sid)
             if old is None or daemon.view is None:
                 continue
+            if old.state == "freeze" != service.state:  # its LRM was restarted, and must confirm it again
+                self._covered.pop((sid, old.node, self.world.nodes[old.node].booted_at), None)
             if service.state in MOVES and (old.state, old.target) != (service.state, service.target):
                 self._check_strict_rules(daemon, sid, service.target)
                 self._check_separation(daemon, sid, service.target, before, after)
