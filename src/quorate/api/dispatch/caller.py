@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from quorate.access.directory import Directory, directory_of
-from quorate.access.users import normalize_path
+from quorate.access.permissions import has_any
+from quorate.access.users import UserConfig, normalize_path
 from quorate.schema import Context
 
 
@@ -16,19 +17,28 @@ class Caller:
 
     directory: Directory
     user: str
+    snapshot: UserConfig | None = field(default=None, compare=False, repr=False)
 
     @classmethod
     def of(cls, ctx: Context) -> Caller:
         """Who calls an operation."""
         return cls(directory_of(ctx.settings), ctx.user)
 
+    @property
+    def _users(self) -> UserConfig:
+        return self.snapshot or self.directory.users
+
     def may(self, path: str, *privileges: str) -> bool:
         normal = normalize_path(path)
-        return normal is not None and self.directory.may(self.user, normal, *privileges)
+        return normal is not None and has_any(self._users, self.user, normal, privileges)
+
+    def for_listing(self) -> Caller:
+        """Return a caller that reads user.cfg once, not for each entry. Keep it for one response only."""
+        return replace(self, snapshot=self._users)
 
     def guest_filter(self, privilege: str) -> Callable[[int], bool]:
         """Return `may` for VMIDs. Guests with the same pools and no ACL of their own share one evaluation."""
-        users, pools = self.directory.users, dict[str, tuple[str, ...]]()
+        users, pools = self._users, dict[str, tuple[str, ...]]()
         for name, pool in users.pools.items():
             pools.update({vmid: (*pools.get(vmid, ()), name) for vmid in pool.vms})
         results: dict[object, bool] = {}
@@ -37,10 +47,10 @@ class Caller:
             path = f"/vms/{vmid}"
             key = path if path in users.acl else pools.get(str(vmid))
             if key not in results:
-                results[key] = self.may(path, privilege)
+                results[key] = has_any(users, self.user, path, (privilege,))
             return results[key]
 
         return may
 
     def groups_of(self, userid: str) -> list[str]:
-        return [name for name, group in self.directory.users.groups.items() if userid in group.users]
+        return [name for name, group in self._users.groups.items() if userid in group.users]

@@ -42,7 +42,7 @@ _MODIFY_ROLES: Final = Check("/access", ("Sys.Modify",))
 
 
 def _groups(ctx: Context) -> list[dict[str, object]]:
-    caller = Caller.of(ctx)
+    caller = Caller.of(ctx).for_listing()
     result = []
     for name, group in sorted(directory_of(ctx.settings).users.groups.items()):
         if caller.may(f"/access/groups/{name}", *GROUP_PRIVILEGES):

@@ -36,7 +36,7 @@ _ALLOCATE: Final = Check("/pool/{poolid}", ("Pool.Allocate",))
 
 
 def _pools(ctx: Context, poolid: str | None = None, type: str | None = None) -> list[dict[str, object]]:  # noqa: A002
-    caller = Caller.of(ctx)
+    caller = Caller.of(ctx).for_listing()
     result: list[dict[str, object]] = []
     for name, pool in sorted(directory_of(ctx.settings).users.pools.items()):
         if (poolid is None or name == poolid) and caller.may(f"/pool/{name}", "Pool.Audit"):

@@ -70,7 +70,8 @@ PROFILE: Final[Mapping[str, Parameter]] = {
 
 
 def _users(ctx: Context, enabled: bool | None = None, full: bool = False) -> list[dict[str, object]]:
-    caller = Caller.of(ctx)
+    caller = Caller.of(ctx).for_listing()
+    realm_types = {name: realm.type for name, realm in directory_of(ctx.settings).realms.items()}
     config = directory_of(ctx.settings).users
     result = []
     for userid, user in sorted(config.users.items()):
@@ -80,7 +81,7 @@ def _users(ctx: Context, enabled: bool | None = None, full: bool = False) -> lis
         if enabled is not None and user.enable != enabled:
             continue
         entry: dict[str, object] = {"userid": userid, **_shown(user, secret=modify)}
-        entry["realm-type"] = _realm_type(ctx, userid)
+        entry["realm-type"] = realm_types.get(userid.rpartition("@")[2], "unknown")
         if full:
             entry["groups"] = ",".join(_groups_of(config, userid))
             entry["tokens"] = _tokens_of(config, userid)
@@ -99,11 +100,6 @@ def _shown(user: User, *, secret: bool) -> dict[str, object]:
         "keys": user.keys if secret or is_marked(user.keys) else "",
     }
     return entry | {name: text for name, text in texts.items() if text}
-
-
-def _realm_type(ctx: Context, userid: str) -> str:
-    realm = directory_of(ctx.settings).realms.get(userid.rpartition("@")[2])
-    return realm.type if realm is not None else "unknown"
 
 
 def _groups_of(config: UserConfig, userid: str) -> list[str]:

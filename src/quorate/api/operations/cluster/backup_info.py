@@ -11,7 +11,7 @@ from quorate.schema import All, Array, Boolean, Context, Integer, Object, Operat
 
 
 def visible_guests(ctx: Context) -> list[Protection]:
-    caller = Caller.of(ctx)
+    caller = Caller.of(ctx).for_listing()
     return [guest for guest in read_protection(ctx.settings) if caller.may(f"/vms/{guest.vmid}", "VM.Audit")]
 
 

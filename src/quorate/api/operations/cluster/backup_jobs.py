@@ -174,7 +174,7 @@ def _included_volumes(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
     from quorate.backup.overview import pool_by_vmid
     from quorate.backup.sources import choose_volumes
 
-    selection, caller = _job(ctx, id).selection, Caller.of(ctx)
+    selection, caller = _job(ctx, id).selection, Caller.of(ctx).for_listing()
     state, pools = cluster_state_of(ctx.settings).state(), pool_by_vmid(ctx.settings)
     children: list[dict[str, object]] = []
     for vmid in sorted({*state.guests, *selection.vmids}):

@@ -20,7 +20,7 @@ def _next_id(ctx: Context, vmid: str | None = None) -> str:
         return vmid
     lower, upper = id_range(options_of(ctx.settings))
     # Only callers who may create guests get a reservation, so that others cannot block them
-    number = (reserve_id if _makes_guests(Caller.of(ctx)) else free_id)(cfs, lower, upper)
+    number = (reserve_id if _makes_guests(Caller.of(ctx).for_listing()) else free_id)(cfs, lower, upper)
     if number is None:
         raise ApiError(500, f"unable to get any free VMID in range [{lower}, {upper}]")
     return str(number)

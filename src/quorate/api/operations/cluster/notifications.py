@@ -120,7 +120,7 @@ def _fields(ctx: Context) -> list[dict[str, str]]:
 
 
 def _field_values(ctx: Context) -> list[dict[str, object]]:
-    cfs, caller = Cfs(ctx.settings), Caller.of(ctx)
+    cfs, caller = Cfs(ctx.settings), Caller.of(ctx).for_listing()
     values: list[dict[str, object]] = [{"field": "type", "value": kind} for kind in EVENT_TYPES]
     values += [{"field": "hostname", "value": node} for node in sorted(cfs.members().nodes or [ctx.node])]
     jobs = {

@@ -111,7 +111,7 @@ def require_tags(ctx: Context, tags: set[str]) -> None:
 
 
 def _visible_tags(ctx: Context, state: State | None) -> set[str]:
-    caller = Caller.of(ctx)
+    caller = Caller.of(ctx).for_listing()
     tags: set[str] = set()
     for vmid, values in state.properties.items() if state is not None else ():
         if values.get("tags") and caller.may(f"/vms/{vmid}", "VM.Audit"):

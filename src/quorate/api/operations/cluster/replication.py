@@ -78,7 +78,7 @@ def host_of(ctx: Context) -> Host:
 
 
 def _describe(ctx: Context, content: bytes) -> dict[str, dict[str, object]]:
-    text, cfs, caller = decode(content), Cfs(ctx.settings), Caller.of(ctx)
+    text, cfs, caller = decode(content), Cfs(ctx.settings), Caller.of(ctx).for_listing()
     values, described = parse_jobs(text), {}
     for job in load_jobs(text):
         if caller.may(f"/vms/{job.guest}", "VM.Audit"):

@@ -224,7 +224,7 @@ class ResourceLists:
             return found
 
     def _make(self, user: str, kind: str | None) -> Encoded:
-        caller = Caller(self._directory, user)
+        caller = Caller(self._directory, user).for_listing()
         may: Callable[[str, tuple[str, ...]], bool] = lru_cache(maxsize=None)(
             lambda path, privileges: caller.may(path, *privileges)
         )

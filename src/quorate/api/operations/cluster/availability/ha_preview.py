@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from quorate.access.directory import directory_of
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.config import host_of
 from quorate.schema import ApiError, Array, Boolean, Check, Context, Integer, Object, Operation, String
@@ -21,7 +20,7 @@ def _what_if(ctx: Context, nodes: list[str]) -> dict[str, object]:
         raise ApiError(400, "Parameter verification failed.", errors={"nodes": "name at least one node"})
     preview = Preview(host_of(ctx))
     forecast, names = preview.forecast(nodes), preview.guests.names()
-    caller = Caller(directory_of(ctx.settings), ctx.user)
+    caller = Caller.of(ctx).for_listing()
     audited = {g.sid for g in forecast.guests if caller.may(f"/vms/{g.sid.partition(':')[2]}", "VM.Audit")}
     guests = [guest for guest in forecast.guests if guest.sid in audited or guest.cause != "unmanaged"]
     return {

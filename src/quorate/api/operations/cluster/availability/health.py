@@ -36,7 +36,7 @@ MAX_TITLES: Final = 3
 
 def describe_health(ctx: Context) -> dict[str, Any]:
     """Return the findings that the caller may see, with their summary. Raises CfsError."""
-    verdict, caller = read_verdict(ctx.settings), Caller.of(ctx)
+    verdict, caller = read_verdict(ctx.settings), Caller.of(ctx).for_listing()
     mutes, may_audit, everything = (
         read_mutes(Cfs(ctx.settings)),
         caller.guest_filter("VM.Audit"),

@@ -16,7 +16,7 @@ _OPTIONS: Final = [f"{name}{index}" for name in ("net", "ipconfig") for index in
 
 
 def _guest_addresses(ctx: Context) -> list[dict[str, object]]:
-    cfs, caller = Cfs(ctx.settings), Caller.of(ctx)
+    cfs, caller = Cfs(ctx.settings), Caller.of(ctx).for_listing()
     guests = cfs.guests()
     return [
         {"id": f"{guests[vmid].kind}/{vmid}", "addresses": addresses}

@@ -25,7 +25,7 @@ DEFAULT_LINES: Final = 50
 
 
 def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, object]]:
-    host, caller, values = host_of(ctx), Caller.of(ctx), parse_jobs(read_text(ctx, FILE))
+    host, caller, values = host_of(ctx), Caller.of(ctx).for_listing(), parse_jobs(read_text(ctx, FILE))
     guests = host.cfs.guests() if values else {}
     entries = []
     for status in read_status(host):

@@ -61,7 +61,7 @@ _PRESSURE: Final = tuple(
 
 
 def _guests(kind: str, ctx: Context, node: str, full: bool = False) -> list[dict[str, object]]:
-    state, caller = _state(ctx, node), Caller.of(ctx)
+    state, caller = _state(ctx, node), Caller.of(ctx).for_listing()
     return [
         dict(_status(ctx, state, vmid))
         for vmid, guest in sorted(state.guests.items())

@@ -87,7 +87,7 @@ def _authorized_guests(ctx: Context, options: Options, guests: list[int], extern
     if options.given.keys() & {"prune-backups", "maxfiles"}:
         require(ctx, storage, "Datastore.Allocate")
     if select(options.given).everything:
-        caller = Caller.of(ctx)
+        caller = Caller.of(ctx).for_listing()
         return [vmid for vmid in guests if caller.may(f"/vms/{vmid}", "VM.Backup")]
     for vmid in (*guests, *external):
         require(ctx, f"/vms/{vmid}", "VM.Backup")
