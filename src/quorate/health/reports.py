@@ -9,6 +9,7 @@ import time
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Final
 
 from quorate.cfs.client import Cfs
@@ -23,6 +24,8 @@ MAX_PAGES: Final = 256
 READ_ATTEMPTS: Final = 5
 RETRY_SECONDS: Final = 0.02
 """Between attempts to read a report that is being replaced."""
+_decoded_states: Final[dict[str, tuple[list[bytes], Mapping[int, Sequence[str]]]]] = {}
+"""By node, the pages and content of the last section ``states``. It is large and rarely changes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,21 +89,38 @@ def refresh_requests(cfs: Cfs) -> set[str]:
 
 
 def _read(cfs: Cfs, node: str, head: Mapping[str, Any], with_answers: bool) -> Report:
-    def section(name: str) -> list[Any]:
+    def section(name: str) -> list[bytes]:
         checksums = head["pages"][name]
         pages = [cfs.status_get(_key(name, number), node) or b"" for number in range(len(checksums))]
         if [*map(zlib.crc32, pages)] != checksums:
             raise ValueError("the report is being replaced")
-        return [entry for page in pages for entry in unpack(page)]
+        return pages
 
     return Report(
         time=head["time"],
         online=head["online"],
         refreshed=head["refreshed"],
-        findings=[Finding(*entry[: len(Finding._fields)]) for entry in section("findings")],
-        states=dict(section("states")),
-        answers=dict(section("answers")) if with_answers else {},
+        findings=[Finding(*entry[: len(Finding._fields)]) for entry in _entries(section("findings"))],
+        states=_states(node, section("states")),
+        answers=dict(_entries(section("answers"))) if with_answers else {},
     )
+
+
+def _entries(pages: Iterable[bytes]) -> list[Any]:
+    return [entry for page in pages for entry in unpack(page)]
+
+
+def _states(node: str, pages: list[bytes]) -> Mapping[int, Sequence[str]]:
+    known = _decoded_states.get(node)
+    if known is None or known[0] != pages:
+        known = _decoded_states[node] = pages, {vmid: _shared(*pair) for vmid, pair in _entries(pages)}
+    return known[1]
+
+
+@lru_cache(maxsize=64)
+def _shared(*states: str) -> Sequence[str]:
+    """Return one tuple for all guests with these states."""
+    return states
 
 
 def _paginate(entries: Sequence[object]) -> list[bytes]:
