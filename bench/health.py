@@ -8,6 +8,7 @@ import time
 from bench import lines
 from bench.measure import Figures, Report
 from bench.pct import cpu_seconds
+from bench.priorities import place, prefer
 from bench.web import NO_HISTORY
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
@@ -40,13 +41,22 @@ def health(figures: Figures, rounds: int, report: Report) -> None:
         _wait_assessed(first, GUESTS)
         figures.add_value(lines.HEALTH_BUSY, _cpu_percent(first, BUSY_SECONDS))
         secret = json.loads(first.run(["sh", "-ec", TOKEN]).stdout)["value"]
-        curl = ["curl", "-fksS", "-o", "/dev/null", "-w", "%{time_appconnect} %{time_total}", "-H", "@-"]
+        curl = ["curl", "-fksS", "-w", "\n%{time_appconnect} %{time_total}", "-H", "@-"]
+        place(lab, apart=True)  # the guests' status messages keep all three Corosyncs busy
+        prefer(lab, first)
         for _ in range(rounds * REQUESTS):
             time.sleep(PAUSE_SECONDS)
             header = f"Authorization: PVEAPIToken=monitor@pve!bench={secret}"
-            times = first.run([*curl, "https://localhost:8006/api2/json/cluster/health"], input=header).stdout
+            result = first.run([*curl, "https://localhost:8006/api2/json/cluster/health"], input=header)
+            body, _, times = result.stdout.rpartition("\n")
+            if not _covers(json.loads(body)["data"]["guests"], GUESTS):
+                raise LabError(f"the verdict does not cover every guest: {body}")
             connected, done = map(float, times.split())
             figures.add(lines.HEALTH_VERDICT, done - connected)
+
+
+def _covers(counts: dict[str, int], guests: int) -> bool:
+    return (counts["total"], counts["unknown"]) == (guests, 0)
 
 
 def _wait_assessed(node: Node, guests: int) -> None:
@@ -55,7 +65,7 @@ def _wait_assessed(node: Node, guests: int) -> None:
         if not result.stdout:
             raise LabError(result.stderr)
         counts = json.loads(result.stdout)["guests"]
-        return "NODE_SILENT" not in result.stdout and (counts["total"], counts["unknown"]) == (guests, 0)
+        return "NODE_SILENT" not in result.stdout and _covers(counts, guests)
 
     wait_for(is_assessed, timeout=300, period=5, what="a report on every guest")
 
