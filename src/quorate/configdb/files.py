@@ -17,6 +17,9 @@ KEEP: Final = 10
 """Files of one kind that are kept, as many as the join tool of the original keeps (core 3.9)."""
 MAX_IN_ONE_SECOND: Final = 1000
 """Names tried for one second."""
+REPLACED_PREFIX: Final = "replaced-"
+"""Of the archives with changes of this node that the cluster does not have."""
+REPLACED_SUFFIX: Final = ".tar.gz"
 PART: Final = ".part"
 """At the end of the name of a file that is not complete."""
 

@@ -630,6 +630,11 @@ class Kind(Enum):
         "a backup job did not finish",
         "It has not saved all that it covers.",
     )
+    CONFIG_REPLACED = (
+        _WARNING,
+        "a merge has dropped changes to /etc/pve",
+        "Two copies were changed independently, and the other one won. This node has saved its own files.",
+    )
     UPGRADE_PAUSED = (
         _WARNING,
         "a rolling update is not making progress",

@@ -16,6 +16,7 @@ from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
 from quorate.doctor.checks.ha import check_fast_failover
 from quorate.doctor.checks.lvm import check_lvm
+from quorate.doctor.checks.merges import check_merges
 from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
@@ -73,6 +74,7 @@ CHECKS: Final = (
     Check("replication", check_replication, interval=QUICK),
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
+    Check("merges of /etc/pve", check_merges, needs_mount=False, interval=REGULAR),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),
     Check("the served certificate", check_served_certificate, interval=REGULAR),

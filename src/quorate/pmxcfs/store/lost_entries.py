@@ -13,12 +13,11 @@ from quorate.configdb import files
 from quorate.pmxcfs.dfsm.effects import LostEntries
 from quorate.pmxcfs.tree.takeover import LostEntry
 
-PREFIX: Final = "replaced-"
-"""Changes of this node that the cluster does not have."""
+PREFIX: Final = files.REPLACED_PREFIX
 OUTDATED_PREFIX: Final = "outdated-"
 """Old versions replaced after downtime. They have their own, smaller retention, so that a few restarts do not
 evict archives of unique data."""
-SUFFIX: Final = ".tar.gz"
+SUFFIX: Final = files.REPLACED_SUFFIX
 KEEP: Final = files.KEEP
 KEEP_OUTDATED: Final = 2
 SMALL: Final = 8 << 20
