@@ -23,6 +23,7 @@ the ways that G3 and G5 list, their violation is reported as `KnownLimit`.
 from __future__ import annotations
 
 from collections import defaultdict
+from math import inf
 from typing import TYPE_CHECKING, NoReturn
 
 from quorate.config.availability.ha_model import NodeRule
@@ -46,6 +47,8 @@ FAST_FEED_SLACK = 5.0
 """The same with a short timeout."""
 MAX_COMMAND_DELAY = 140.0
 """A change may have to wait for a new master."""
+LATE_RESET = 40.0
+"""A node that outlives its watchdog's failure by more must assume that no reset will come."""
 MAX_ROUNDS = 600
 """Of one daemon in a minute. More mean that the daemons wake each other without end."""
 MOVES = ("migrate", "relocate", "request_start_balance")
@@ -262,6 +265,8 @@ class Invariants:
         for sid, service in self.world.newest().view_fields()["manager"].service_status.items():
             if service.node == node.name and service.running and not service.unprotected:
                 self._covered.setdefault((sid, node.name, node.booted_at), self.clock.now)
+            if self.clock.now - self._covered.get((sid, node.name, node.booted_at), inf) > LATE_RESET:
+                del self._covered[sid, node.name, node.booted_at]
 
     def _was_covered(self, sid: str, name: str) -> bool:
         """Except if HA has forgotten that since, because it was disarmed or the resource was added again."""
@@ -308,6 +313,8 @@ class Invariants:
             for name in sorted(node.ring - set(scenario.without_watchdog))
             if view["manager"].node_status.get(name) != "maintenance" and constraints.permits(sid, name)
         ]
+        if sid in scenario.local_disks and service.state == "recovery":
+            usable = [name for name in usable if name == service.node]
         if rule is not None and usable:  # only the nodes of the highest priority are considered
             best = max(rule.nodes.get(name, -1) for name in usable)
             usable = [name for name in usable if rule.nodes.get(name, -1) == best]
@@ -319,10 +326,10 @@ class Invariants:
         """Record since when each node cannot renew a lock."""
         for name, node in self.world.nodes.items():
             periods = self._impaired[name]
-            is_open = bool(periods) and periods[-1][1] == float("inf")
+            is_open = bool(periods) and periods[-1][1] == inf
             is_impaired = not node.writable or node.stalled or node.trust().contested
             if is_impaired and not is_open:
-                periods.append([self.clock.now, float("inf")])
+                periods.append([self.clock.now, inf])
             elif is_open and not is_impaired:
                 periods[-1][1] = self.clock.now
 

@@ -21,7 +21,11 @@ from quorate.ha.engine.view import FastView
 WATCHDOG_RETRY_INTERVAL: Final = 60.0
 """Seconds. Preparing a watchdog starts a systemd unit, which should not fail every second."""
 RESET_WINDOW: Final = 40.0
-"""Seconds. An armed watchdog that can no longer be fed resets the node within its 30 s at most."""
+"""Seconds. An armed watchdog that can no longer be fed resets the node within its 30 s at most.
+
+A multiplexer that dies just before the reset doubles that time. The guests then wait for ``confirm-off``. A
+longer window would instead count them as covered for longer on a node whose watchdog does not work at all.
+"""
 
 
 class GuardedLock:
