@@ -43,7 +43,7 @@ class Copy:
     def __init__(self, files: dict) -> None:
         self.files = dict(files)
         self.version = 0
-        self.up = False
+        self.up, self.started_at = False, 0.0
         self.settled = False
         self.outlived: frozenset[str] = frozenset()
         self.has_minority_writes = False

@@ -349,6 +349,7 @@ class CrmDaemon(Daemon):
             raise EffectError("pmxcfs is not running")
         files = self.node.copy.files
         return Absence(
+            listened_for=self.node.clock.now - self.node.copy.started_at,
             announced=("leaving", effect.node) in files,
             confirmed=("off", effect.node) in files,
             locks=held_locks(self.node, effect.node),

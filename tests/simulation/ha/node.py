@@ -234,7 +234,7 @@ class Node:
 
     def start_pmxcfs(self) -> None:
         if not self.copy.up:
-            self.copy.up, self.copy.settled = True, False
+            self.copy.up, self.copy.settled, self.copy.started_at = True, False, self.clock.now
             self.copy.restart_timers(self.clock.now)
             self._regroup()
 

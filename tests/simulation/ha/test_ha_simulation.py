@@ -142,3 +142,11 @@ def test_shrinking_keeps_only_the_events_that_matter() -> None:
     restart = (8, "restart", "n3", "lrm")
     scenario = with_events((6, "restart", "n1", "crm"), restart, seconds=10)
     assert shrink(scenario, mutants.RestartIsReboot).events == (restart,)
+
+
+def test_node_whose_leave_nobody_heard_during_a_restart_of_all_is_not_switched_off() -> None:
+    restarts = (60, "restart", "n1", "pmxcfs"), (60, "restart", "n2", "pmxcfs")
+    config = replace(ONE_GUEST.config, datacenter="fencing: both\n")
+    world = World(with_events(*restarts, (60.5, "restart", "n3", "corosync", 15), config=config))
+    world.run()
+    assert world.nodes["n3"].boots == 1

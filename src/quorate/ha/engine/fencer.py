@@ -60,6 +60,8 @@ class Absence:
 
     announced: bool = False
     """It announced that it stops Corosync or the cluster file system."""
+    listened_for: float = SETTLE_SECONDS
+    """Seconds since this node's pmxcfs started. If all were restarted together, none has the announcement."""
     confirmed: bool = False
     has_devices: bool = True
     locks: Mapping[str, Any] = field(default_factory=dict)
@@ -340,6 +342,9 @@ def _is_due(victim: _Victim, absence: Absence, node: str, view: ClusterView) -> 
         return False
     if not absence.has_devices:
         victim.reason = "not power-fenced: it has no usable fence device"
+        return False
+    if absence.listened_for < SETTLE_SECONDS:
+        victim.reason = f"power fencing waits until pmxcfs has run for {SETTLE_SECONDS:.0f} s"
         return False
     return MANAGER_LOCK in absence.locks or _has_active_services(node, view)
 

@@ -153,6 +153,7 @@ class PowerFencer:
         config = read_fence_config(self._cfs)
         return Absence(
             announced=self._cfs.exists(f"nodes/{node}/{LEAVING_FILE}"),
+            listened_for=abs(self._host.clock.now() - self._cfs.changes().starttime),
             confirmed=node in recorded_nodes(self._cfs),
             has_devices=bool(config.connections_of(node)) and config.blocker(node) is None,
             locks=held_locks(self._cfs, node),
