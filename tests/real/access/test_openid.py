@@ -92,6 +92,26 @@ def test_groups_follow_the_claim(world):
     assert groups(world, log_in(world)) == {"dev-corp", "ops-corp"}
 
 
+def test_single_group_may_be_a_string_and_ignored_groups_are_logged(world, caplog):
+    caplog.set_level("INFO")
+    world.call("POST /access/users", userid="ann@corp", groups="dev")
+    change_realm(world, groups_claim="preferred_username", groups_autocreate=True, groups_overwrite=True)
+    assert groups(world, log_in(world)) == {"ann.user-corp"}
+    for claim, text in (("typo", "'typo' is missing"), ("email", "invalid group names are ignored: ['ann@")):
+        change_realm(world, groups_claim=claim)
+        log_in(world)
+        assert text in caplog.text
+
+
+@pytest.mark.parametrize("issuer", ["127.0.0.1:9", "https://127.0.0.1/.well-known/openid-configuration"])
+def test_mistyped_issuer_is_named_when_it_is_set(world, monkeypatch, issuer):
+    said = []
+    monkeypatch.setattr("quorate.api.operations.access.realms.warn_caller", said.append)
+    change_realm(world, issuer_url="https://127.0.0.1/realms/a")
+    change_realm(world, issuer_url=issuer)
+    assert ["'issuer-url' must" in text for text in said] == [True]
+
+
 def test_known_user_needs_no_write(world, monkeypatch, caplog):
     change_realm(world, groups_claim="groups", groups_autocreate=True)
     log_in(world)

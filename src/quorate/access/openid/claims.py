@@ -39,16 +39,34 @@ def apply(
             raise OpenIdError(f"no such user ('{userid}')")
         with raising(OpenIdError, ChangeError):
             add_user(config, userid, _properties(claims), ())
-    listed = claims.get(realm.get("groups-claim"))
-    if not realm.get("groups-claim") or not isinstance(listed, list):
+    if (listed := _groups(realm, claims)) is None:
         return
     foreign = tuple(f"-{other}" for other in realms if other.endswith(f"-{realm.name}"))
-    names = {f"{name}-{realm.name}" for name in listed if isinstance(name, str) and _GROUP.fullmatch(name)}
+    names = {f"{name}-{realm.name}" for name in listed if _is_group(name)}
     for group in config.groups.values() if realm.is_on("groups-overwrite") else ():
         group.users.discard(userid)
     for name in sorted(name for name in names if not name.endswith(foreign)):
         if name in config.groups or realm.is_on("groups-autocreate"):
             config.groups.setdefault(name, Group()).users.add(userid)
+
+
+def group_problem(realm: OpenIdRealm, claims: Mapping[str, object]) -> str | None:
+    """Return what `apply` ignores of the groups, for the log."""
+    claim, listed = realm.get("groups-claim"), _groups(realm, claims)
+    if listed is None:
+        return f"the claim '{claim}' is missing or lists no names, so the groups stay" if claim else None
+    invalid = [name for name in listed if not _is_group(name)]
+    return f"invalid group names are ignored: {invalid!r:.{_MAX_TEXT}}" if invalid else None
+
+
+def _groups(realm: OpenIdRealm, claims: Mapping[str, object]) -> list[object] | None:
+    """Some providers send a single group as a string."""
+    value = claims.get(claim) if (claim := realm.get("groups-claim")) else None
+    return [value] if isinstance(value, str) else value if isinstance(value, list) else None
+
+
+def _is_group(name: object) -> bool:
+    return isinstance(name, str) and _GROUP.fullmatch(name) is not None
 
 
 def _properties(claims: Mapping[str, object]) -> dict[str, object]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -22,6 +23,8 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.schema.formats import split_list
+
+_log = logging.getLogger(__name__)
 
 
 def begin(settings: Settings, name: str, redirect: str) -> str:
@@ -56,6 +59,8 @@ def finish(settings: Settings, state: str, code: str, redirect: str) -> str:
         userid = find_user(directory, rules.user_of(realm, claims), realm.realm)
     preview = deepcopy(directory.users)
     rules.apply(preview, realm, userid, claims, directory.realms)
+    if problem := rules.group_problem(realm, claims):
+        _log.info("OpenID login of '%s': %s", userid, problem)
     if preview != directory.users:  # otherwise it needs no quorum
         with raising(OpenIdError, CfsError), change_users(settings) as (config, _):
             rules.apply(config, realm, userid, claims, directory.realms)

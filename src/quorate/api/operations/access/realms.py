@@ -236,6 +236,9 @@ def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> 
         if text.splitlines() != [text]:
             raise ChangeError(f"option '{key}' must be one line that is not empty")
         realms[name].options[key] = text
+    issuer = str(given.get("issuer-url", "")).strip().lower()
+    if issuer and (not issuer.startswith(("https://", "http://")) or "/.well-known/" in issuer):
+        warn_caller("logins will fail: 'issuer-url' must start with https://, and end before '/.well-known'")
     if "tfa" in given and realms[name].type == "openid":
         warn_caller("'tfa' has no effect on an OpenID realm: require a second factor at its provider")
 
