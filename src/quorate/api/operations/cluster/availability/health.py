@@ -102,6 +102,8 @@ def _mute(ctx: Context, code: str, subject: str, reason: str, until: str) -> Non
     with changing_mutes(Cfs(ctx.settings)) as mutes:
         mutes[key] = {"reason": reason.strip(), "until": end, "user": ctx.user}
     record(ctx.settings, f"muted the finding {key} ({until.strip()}): {reason}", user=ctx.user)
+    if code.upper() == Kind.NODE_SILENT.name:
+        warn_caller("while that node is silent, no problem of its guests is reported")
     if not is_current:
         warn_caller(f"there is no finding {key} now; it will be muted if it appears")
 
