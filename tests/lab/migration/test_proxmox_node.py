@@ -19,7 +19,7 @@ HOLD_SYNC = """printf '#!/bin/sh\\nwhile test -e /run/hold-sync; do touch /run/h
 VM = "--kvm 0 --memory 32 --vga none --scsi0 local:0.01 --scsi1 local:0.01,format=qcow2"
 IMAGES = "cd /var/lib/vz/images; find . -mindepth 2 -maxdepth 2 | sort"
 SUMS = "cd /var/lib/vz/images/100; md5sum vm-100-disk-0.raw vm-100-disk-1.qcow2"
-PROVOKED = f"{NODE_FAILURE}|:(qmigrate|vzmigrate|qmstart|vzstart):"
+PROVOKED = f"{NODE_FAILURE}|:(qmigrate|vzmigrate|qmstart|vzstart):|only a job on ZFS"
 
 
 @pytest.fixture(scope="module")
@@ -201,6 +201,31 @@ def test_stream_that_ends_early_is_not_taken_for_a_copy(lab):
     assert "lock:" not in sh(n1, "qm config 100")
 
 
+def test_import_that_hides_an_error_of_tar_is_not_taken_for_a_copy(lab):
+    n1, n2 = lab.nodes
+    Ct(n1, 200).create("--mp0", "local:0,mp=/data")
+    images = "/var/lib/vz/images/200"
+    sums = sh(n1, f"cd {images}/subvol*; head -c 9M /dev/urandom > big; md5sum big")
+    room = int(sh(n1, f"stat -c %s {images}/*.raw")) + (1 << 20)
+    sh(n2, f"mkdir {images}; mount -t tmpfs -o size={room} small {images}")
+    try:
+        assert "tar: " in sh(n1, "pct migrate 200 n2", fails=True)
+        assert (sh(n1, f"cd {images}/subvol*; md5sum big"), sh(n2, IMAGES)) == (sums, "")
+    finally:
+        sh(n2, f"umount {images}")
+
+
+def test_move_names_the_backup_jobs_that_it_ends(lab):
+    n1, _ = lab.nodes
+    section = "\nrestic: off\n\trepository /root/off\n\tcontent backup\n\tdisable"  # the lab has no restic
+    sh(n1, f"qm create 100; echo '{section}' >> /etc/pve/storage.cfg")
+    for name in ("off", "local"):
+        job = f"vzdump: to-{name}\n\tschedule 2090-01-01\n\tall 1\n\tstorage {name}\n"
+        sh(n1, f"echo '{job}' >> /etc/pve/jobs.cfg")
+    said = sh(n1, "qm migrate 100 n2; rm /etc/pve/jobs.cfg")
+    assert ("job 'to-off' will not save" in said, "to-local" in said) == (True, False)
+
+
 @pytest.mark.parametrize("place", ["10.77.0.1", "10.77.0.0/24"])
 def test_insecure_import_arrives(lab, place):
     """As Proxmox VE's source does it."""
@@ -233,6 +258,10 @@ def test_ha_relocates_a_vm_and_a_container(lab):
         )
 
     wait_started(n1)
+    pid = sh(n1, "pvesr create-local-job 100-0 n2 --disable 1 &>/dev/null; cat /run/qemu-server/100.pid")
+    assert "only a job on ZFS" in sh(n1, "ha-manager relocate vm:100 n2 --wait", fails=True)
+    wait_started(n1)
+    assert sh(n1, "pvesr delete 100-0 --force 1 &>/dev/null; cat /run/qemu-server/100.pid") == pid
     sh(n1, "ha-manager relocate vm:100 n2 --wait; ha-manager relocate ct:200 n2 --wait")
     wait_started(n2)
     assert n2.read_file("/run/stand-in.log").count("pvesm import") == 4

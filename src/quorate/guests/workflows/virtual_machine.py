@@ -158,7 +158,7 @@ class VirtualMachine:
     def relocation_blocker(self, target: str) -> str | None:
         file, storages = read_config(self._host, self.vmid), storages_of(self._host)
         blockers = node_blockers(file, storages, [target], owner=self._host.node, recovery=False)
-        return blockers.get(target)
+        return blockers.get(target) or task.proxmox_blocker(self._host, self.vmid, target)
 
     def migrate(self, options: MigrationOptions) -> None:
         task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin(), self)

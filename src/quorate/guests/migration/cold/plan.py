@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
+from quorate.access.directory import directory_of
+from quorate.cfs.state import cluster_state_of
+from quorate.config.backup.jobs import FILE as JOBS_FILE, parse_jobs
 from quorate.config.guest import LOST_SNAPSHOT, GuestFile
+from quorate.config.lines import decode
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.migration import disks
@@ -18,6 +23,7 @@ from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 _TAR: Final = "tar+size"
 
@@ -58,6 +64,21 @@ def plan_copies(
     if refused:
         raise MigrationError("\n".join([*refused, "can't migrate the guest - check log"]))
     return copies, replica
+
+
+def backup_warnings(host: Host, vmid: int) -> Iterator[str]:
+    """Name the guest's backup jobs that Proxmox VE cannot run. Raises CfsError, OSError."""
+    storages = cluster_state_of(host.settings).state(with_usage=False).storages
+    pools = directory_of(host.settings).users.pools
+    pool = next((name for name, each in pools.items() if str(vmid) in each.vms), None)
+    for job in parse_jobs(decode(host.cfs.read_fresh(JOBS_FILE) or b"")).values():
+        name = job.values.get("storage", "")
+        is_repository = name in storages and traits_of(storages[name].kind).is_repository
+        if is_repository and job.enabled and job.selection.covers(vmid, host.node, pool):
+            yield (
+                f"backup job '{job.id}' will not save the guest there, as Proxmox VE cannot use the restic"
+                f" storage '{name}': add it to a job on another storage"
+            )
 
 
 def _copy(host: Host, volume: LocalVolume, options: MigrationOptions, *, to_proxmox: bool) -> Copy:

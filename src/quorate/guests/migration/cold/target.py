@@ -34,6 +34,7 @@ IMPORT_END_SECONDS: Final = 20
 """How long a rollback waits at a time for an import that has not noticed the end of its stream."""
 _SSH_FAILED: Final = 255
 _IMPORTED: Final = re.compile(r"^successfully imported '(.+)'$", re.MULTILINE)
+_TAR_FAILED: Final = re.compile(r"tar: (Exiting with failure|Error is not recoverable)")
 _RECEIPT: Final = re.compile(r"^(\S+):successfully imported '(.+)'$", re.MULTILINE)
 
 
@@ -61,6 +62,8 @@ class ColdTarget:
             options, own = [*options, "-snapshot", SNAPSHOT], [*own, "-delete-snapshot", SNAPSHOT]
         receipt = f"{self._receipts}.{number}"
         command = shlex.join(["pvesm", "import", copy.route.volume, *options, *own])
+        if form.startswith("tar"):  # its errors are checked below, whatever the import makes of them
+            command = f"{{ LC_ALL=C {command} 2>&1 || {{ tail -n 20 {receipt} >&2; false; }}; }}"
         script = f"exec 9>{receipt} && flock 9 && {command} >&9 && tail -n 20 {receipt}"
         export, meter = (
             [*own_command("commands.pvesm.main"), "export", copy.volid, *options],
@@ -70,6 +73,9 @@ class ColdTarget:
             output = pipe(export, self._remote.argv(script), copy.speed, meter, LEGACY_FINISH_TIMEOUT)
         except (StalledError, StreamError) as err:
             raise MigrationError(f"storage migration for '{copy.volid}' failed - {err}") from err
+        if _TAR_FAILED.search(output):
+            errors = _IMPORTED.sub("", output).strip()
+            raise MigrationError(f"storage migration for '{copy.volid}' failed - {errors}")
         if (imported := _IMPORTED.search(output)) is None:
             raise MigrationError(f"unable to get the ID of the copy of '{copy.volid}'")
         say(f"sent {meter.sent} bytes ({meter.summary()}) for '{copy.volid}' as {form}")
@@ -120,7 +126,7 @@ class ColdTarget:
         listing = (
             f"for f in {self._receipts}.*; do test -e $f || continue;"
             f" flock -w {IMPORT_END_SECONDS} $f true || exit {_SSH_FAILED};"
-            " grep -H '^successfully imported' $f || rm $f; done"
+            " grep -aH '^successfully imported' $f || rm $f; done"
         )
         try:
             for receipt, volid in _RECEIPT.findall(self._run(listing)):

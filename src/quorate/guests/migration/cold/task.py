@@ -13,7 +13,7 @@ from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.migration.addresses import Usual, target_address
 from quorate.guests.migration.cold.container import ColdContainer
 from quorate.guests.migration.cold.guest import ColdGuest
-from quorate.guests.migration.cold.plan import plan_copies
+from quorate.guests.migration.cold.plan import backup_warnings, plan_copies
 from quorate.guests.migration.cold.replicas import replicate
 from quorate.guests.migration.cold.source import ColdSource
 from quorate.guests.migration.cold.target import ColdTarget
@@ -56,6 +56,9 @@ def run(
     say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
     if to_proxmox:
         say(f"node '{node}' runs Proxmox VE")
+        with failing():
+            for warning in backup_warnings(host, vmid):
+                host.out.warning(warning)
     if copies and (options.type or usual.type) != "secure":
         say(f"the volumes go through SSH, although the migration's type is '{options.type or usual.type}'")
     record = Outgoing(
@@ -87,6 +90,13 @@ def run(
         raise MigrationError(
             f"it has moved to node '{node}', but does not start there: {target.start_failure}"
         )
+
+
+def check_for_proxmox(config: ConfigStore, host: Host, target: str) -> None:
+    """Raise what `run` would refuse a move to a node of Proxmox VE for. Changes nothing."""
+    guest = _TYPES[config.kind](host, config.vmid)
+    with failing():
+        plan_copies(host, guest, config.read(), MigrationOptions(target=target), to_proxmox=True)
 
 
 def recover(journey: OutgoingMigration) -> Place:

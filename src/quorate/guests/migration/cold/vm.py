@@ -35,7 +35,8 @@ class ColdVm:
         if not options.restart:
             raise MigrationError(
                 f"node '{options.target}' runs Proxmox VE, whose QEMU cannot take over a running VM: use"
-                f" 'qm migrate {self.vmid} {options.target} --restart'"
+                f" 'qm migrate {self.vmid} {options.target} --restart',"
+                " or 'ha-manager relocate' if HA manages it"
             )
 
     def volumes(self, file: GuestFile, options: MigrationOptions) -> tuple[list[LocalVolume], list[str]]:

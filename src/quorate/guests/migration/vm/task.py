@@ -102,6 +102,18 @@ def runs_cold(
     return False
 
 
+def proxmox_blocker(host: Host, vmid: int, target: str) -> str | None:
+    """Return why the VM could not move even when stopped, if the target runs Proxmox VE or cannot tell."""
+    try:
+        if runs_proxmox(host, target):
+            from quorate.guests.migration.cold import task
+
+            task.check_for_proxmox(ConfigStore(host, vmid, "qemu"), host, target)
+    except MigrationError as err:
+        return str(err).splitlines()[0]
+    return None
+
+
 @contextmanager
 def logged(host: Host) -> Iterator[Say]:
     """Yield the function that logs a migration's lines, and end the log with its result and duration."""
