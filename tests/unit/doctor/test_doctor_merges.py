@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.doctor.checks.merges import REPORT_SECONDS, check_merges
+from quorate.doctor.merges import REPORT_SECONDS, check_merges
 from quorate.doctor.problems import Kind
 from quorate.pmxcfs.dfsm.effects import LostEntries
 from quorate.pmxcfs.store.lost_entries import save_replaced

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from quorate.access import permissions
 from quorate.access.directory import Directory, directory_of
-from quorate.access.permissions import has_any
 from quorate.access.users import UserConfig, normalize_path
 from quorate.schema import Context
 
@@ -30,7 +30,7 @@ class Caller:
 
     def may(self, path: str, *privileges: str) -> bool:
         normal = normalize_path(path)
-        return normal is not None and has_any(self._users, self.user, normal, privileges)
+        return normal is not None and permissions.has_any(self._users, self.user, normal, privileges)
 
     def for_listing(self) -> Caller:
         """Return a caller that reads user.cfg once, not for each entry. Keep it for one response only."""
@@ -47,7 +47,7 @@ class Caller:
             path = f"/vms/{vmid}"
             key = path if path in users.acl else pools.get(str(vmid))
             if key not in results:
-                results[key] = has_any(users, self.user, path, (privilege,))
+                results[key] = permissions.has_any(users, self.user, path, (privilege,))
             return results[key]
 
         return may

@@ -16,7 +16,6 @@ from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
 from quorate.doctor.checks.ha import check_fast_failover
 from quorate.doctor.checks.lvm import check_lvm
-from quorate.doctor.checks.merges import check_merges
 from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
@@ -33,6 +32,7 @@ from quorate.doctor.checks.updates import (
 )
 from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_requirements
+from quorate.doctor.merges import check_merges
 from quorate.doctor.problems import Trouble
 from quorate.node.host import Host
 
