@@ -156,6 +156,7 @@ def test_tasks_of_the_lrm_are_not_redirected(cluster):
 
 def test_relocation_shuts_the_vm_down_only_if_it_can_move(cluster, monkeypatch):
     monkeypatch.setattr(VirtualMachine, "is_stopped", lambda _: False)
+    monkeypatch.setattr("quorate.guests.migration.vm.task.runs_proxmox", lambda *_: False)
     (cluster.mount / "storage.cfg").write_text("dir: disks\n\tpath /disks\n\tcontent images\n\tnodes n1,n2\n")
     with pytest.raises(GuestError, match="storage 'disks' is not available"):
         actions.migrate_task(cluster.host, 100, "n3", online=False, from_ha=True)

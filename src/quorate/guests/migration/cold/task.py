@@ -95,8 +95,9 @@ def run(
 def check_for_proxmox(config: ConfigStore, host: Host, target: str) -> None:
     """Raise what `run` would refuse a move to a node of Proxmox VE for. Changes nothing."""
     guest = _TYPES[config.kind](host, config.vmid)
+    options = MigrationOptions(target=target, force=True)  # as HA migrates; it checks the devices itself
     with failing():
-        plan_copies(host, guest, config.read(), MigrationOptions(target=target), to_proxmox=True)
+        plan_copies(host, guest, config.read(), options, to_proxmox=True)
 
 
 def recover(journey: OutgoingMigration) -> Place:
