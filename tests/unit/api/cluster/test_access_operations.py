@@ -300,6 +300,14 @@ def test_realms(world: AccessWorld) -> None:
     assert "corp" not in world.text("domains.cfg")
 
 
+def test_deleting_a_realm_warns_that_its_users_keep_their_access(world: AccessWorld, capsys) -> None:
+    (world.mount / "domains.cfg").write_text("ldap: corp\n\nldap: orp\n")
+    world.call("POST /access/users", userid="ann@corp")
+    for realm, is_warned in (("orp", False), ("corp", True)):
+        world.call("DELETE /access/domains/{realm}", realm=realm)
+        assert ("(1) keep their API tokens" in "".join(capsys.readouterr())) == is_warned
+
+
 def test_files_in_an_old_encoding(world: AccessWorld) -> None:
     comment = "# Büro\n".encode("latin-1")
     (world.mount / "domains.cfg").write_bytes(comment + b"\npve: pve\n\tdefault 1\n")

@@ -195,6 +195,11 @@ def _delete(ctx: Context, realm: str) -> None:
     with failing("delete auth server"):
         write_bind_password(ctx.settings, realm, None)
     record(ctx.settings, f"deleted realm '{realm}'", user=ctx.user)
+    if left := sum(name.endswith(f"@{realm}") for name in directory_of(ctx.settings).users.users):
+        warn_caller(
+            f"the users of realm '{realm}' ({left}) keep their API tokens, current tickets and permissions:"
+            " remove them with 'pveum user delete'"
+        )
 
 
 def _check_directory(
