@@ -14,6 +14,7 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.cfs.client import CfsError, Guest
+from quorate.cfs.peers import NO_LIVE_MIGRATION, proxmox_nodes
 from quorate.cfs.state import State, number
 from quorate.config.availability.ha import resource_id
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true, path_of
@@ -22,7 +23,7 @@ from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.guests.core.config.sizing import container, virtual_machine
 from quorate.guests.core.replicas.entries import local_entries
-from quorate.guests.core.replicas.records import read_replicas, replicas_of
+from quorate.guests.core.replicas.records import read_replicas, replicas_of, unrecorded_targets
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
 from quorate.guests.migration.disks import exports_snapshots
@@ -101,6 +102,12 @@ class GuestFacts:
                 holds[each.node] = risk.hold
             elif risk.is_idle and each.node != guest.node and self.lacks_snapshots(sid, each.node):
                 holds[each.node] = "its replica lacks its snapshots, so it stays until it is started"
+        if recovery and (targets := unrecorded_targets(self._cfs, vmid, guest.node)):
+            disks = local_entries(self._config(vmid, guest).current.values, self._storages)
+            replicas |= dict.fromkeys(targets, tuple(entry.volume for entry in disks if entry.replicate))
+        if not recovery and guest.kind == "qemu" and (proxmox := proxmox_nodes(self._cfs)):
+            across = (node for node in self._nodes if (node in proxmox) != (guest.node in proxmox))
+            holds = dict.fromkeys(across, NO_LIVE_MIGRATION)
         cached = self._blockers.get((sid, recovery))
         if cached is None or cached[0] != (guest, replicas):
             blockers = self._read_blockers(vmid, guest, recovery, replicas)
@@ -126,7 +133,7 @@ class GuestFacts:
         if sid not in self._guests:
             return False
         vmid, guest = self._guests[sid]
-        file = GuestFile(decode(self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""), vmid)
+        file = self._config(vmid, guest)
         with raising(CfsError, StorageError):
             return any(
                 lacks_snapshots(self._host, file, each)
@@ -154,6 +161,9 @@ class GuestFacts:
         return {
             sid: name for sid, keys in values.items() if (name := keys.get("name") or keys.get("hostname"))
         }
+
+    def _config(self, vmid: int, guest: Guest) -> GuestFile:
+        return GuestFile(decode(self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""), vmid)
 
     def _refresh_guests(self, changes: Changes) -> None:
         version = (changes.starttime, changes.vmlist)

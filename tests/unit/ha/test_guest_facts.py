@@ -183,3 +183,36 @@ def test_node_whose_qemu_cannot_run_the_vm_is_ruled_out_until_its_upgrade(cluste
     cluster.values["kv/quorate-qemu"] = {"n1": new, "n2": new}
     cluster.counters = {"n2": {"kv/quorate-qemu": 1}}
     assert facts.blockers("vm:100", recovery=True) == {}
+
+
+def run_proxmox(cluster, *nodes):
+    cluster.values["kv/version-info"] = dict.fromkeys(nodes, b'{"version":"9.2.6","repoid":"0123"}\0')
+
+
+@pytest.mark.parametrize(("proxmox", "blocked"), [(["n2"], ["n2"]), (["n1", "n2"], ["n3"])])
+def test_vm_is_not_sent_on_a_live_migration_to_or_from_proxmox(cluster, facts, proxmox, blocked):
+    cluster.files |= {VM: b"memory: 32\n", CT: b"memory: 32\n"}
+    assert facts.blockers("vm:100", recovery=False) == {}
+    run_proxmox(cluster, *proxmox)
+    assert list(facts.blockers("vm:100", recovery=False)) == blocked
+    assert facts.blockers("vm:100", recovery=True) == facts.blockers("ct:101", recovery=False) == {}
+
+
+@pytest.mark.parametrize(
+    ("proxmox", "job", "disk", "is_recovered"),
+    [
+        (["n1", "n2", "n3"], "target n2", "", True),
+        (["n1", "n2"], "target n1\n\tsource n2", "", True),
+        (["n1", "n2"], "target n2", ",replicate=0", False),
+        (["n1", "n2"], "target n2\n\tdisable 1", "", False),
+        (["n1", "n2"], "target n2\n\tremove_job full", "", False),
+        (["n1", "n2"], "target n2\n\tmax_loss 60", "", False),
+        (["n1"], "target n2", "", False),
+        (["n2"], "target n2", "", False),
+    ],
+)
+def test_replica_between_proxmox_nodes_needs_no_record(cluster, facts, proxmox, job, disk, is_recovered):
+    cluster.files[VM] = f"scsi0: local:100/vm-100-disk-0.raw{disk}\n".encode()
+    cluster.files["replication.cfg"] = f"local: 100-0\n\t{job}\n".encode()
+    run_proxmox(cluster, *proxmox)
+    assert sorted(facts.blockers("vm:100", recovery=True)) == (["n3"] if is_recovered else ["n2", "n3"])

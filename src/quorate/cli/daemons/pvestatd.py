@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 
+from quorate import __version__
 from quorate.api.operations.root import version_info
 from quorate.api.processes.service import command_line
 from quorate.base.pidfile import AlreadyRunningError
 from quorate.base.settings import Settings
+from quorate.cfs.peers import PRODUCT_FIELD
 from quorate.statd.daemon import serve
 from quorate.supervisor.supervisor import ServiceError
 
@@ -17,7 +19,7 @@ def run(settings: Settings) -> None:
     if os.geteuid() != 0:
         raise ServiceError("please run as root")
     try:
-        serve(settings, version_info())
+        serve(settings, {**version_info(), PRODUCT_FIELD: __version__})
     except AlreadyRunningError as err:
         raise ServiceError(f"unable to start: {err} (see 'systemctl status pvestatd')") from err
     except OSError as err:

@@ -16,7 +16,7 @@ from quorate.guests.core.replicas.left_disks import record_left_disks
 from quorate.guests.core.replicas.left_snapshots import record_left
 from quorate.guests.core.replicas.marks import Mark, read_marks, write_mark
 from quorate.guests.core.replicas.recent_losses import record_loss
-from quorate.guests.core.replicas.records import Replica, read_replica, replicas_of
+from quorate.guests.core.replicas.records import Replica, read_replica, replicas_of, unrecorded_targets
 from quorate.guests.core.replicas.risk import is_online, read_risk
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, parse_volume_id
@@ -59,6 +59,10 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     Raises CfsError, StorageError.
     """
     assert file.vmid is not None
+    if target in unrecorded_targets(host.cfs, file.vmid, source):
+        notes = [f"the replica on node '{target}' is of unknown age: all writes since its last run are lost"]
+        record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
+        return notes
     replica = next((each for each in replicas_of(host.cfs, file.vmid) if each.node == target), None)
     if replica is None:
         return []

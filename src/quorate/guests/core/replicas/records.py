@@ -12,9 +12,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from quorate.cfs.client import Cfs
+from quorate.cfs.peers import proxmox_nodes
 from quorate.config.replication import Job
 from quorate.guests.core.replicas.jobs import jobs_of, read_jobs
 from quorate.guests.core.replicas.left_disks import forget_left_disks
+from quorate.guests.core.replicas.plan import after_move
 
 VERSION: Final = 1
 
@@ -39,6 +41,18 @@ def read_replicas(cfs: Cfs) -> dict[int, list[Replica]]:
 def replicas_of(cfs: Cfs, vmid: int) -> list[Replica]:
     """Return the replicas of one guest, newest first."""
     return _read_all(cfs, jobs_of(cfs, vmid))
+
+
+def unrecorded_targets(cfs: Cfs, vmid: int, owner: str) -> set[str]:
+    """Return the nodes of Proxmox VE to which another one, ``owner``, replicates a guest.
+
+    They write no records. HA trusts their jobs as their own master would, or else a quorate node would end
+    their failover just by becoming the master.
+    """
+    if not (jobs := jobs_of(cfs, vmid)) or owner not in (proxmox := proxmox_nodes(cfs)):
+        return set()
+    usable = (job for job in jobs if not (job.disable or job.remove_job) and job.max_loss is None)
+    return {job.target for job in after_move(usable, owner)} & proxmox
 
 
 def read_replica(cfs: Cfs, job: Job) -> Replica | None:
