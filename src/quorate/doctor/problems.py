@@ -550,6 +550,11 @@ class Kind(Enum):
         "a node does not report its health",
         "Its problems and the protection of its guests are unknown. Versions before 0.4 never report.",
     )
+    NODE_UNMONITORED = (
+        _WARNING,
+        "a node runs Proxmox VE and is checked only in part",
+        "Its hardware, services and the results of its backup and replication jobs are unknown here.",
+    )
     CHECK_FAILED = (
         _WARNING,
         "a health check has no result",

@@ -17,6 +17,7 @@ from quorate.health.local_facts import collect_facts
 from quorate.health.notifier import Notifier
 from quorate.health.reports import Report, refresh_requests, to_values
 from quorate.health.runner import Runner
+from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
 from quorate.protection import node_facts
 from quorate.protection.assessment import Assessment, assess
@@ -129,23 +130,31 @@ class Monitor:
         self._guests = {}  # unknown if this fails
         snapshot = Snapshot(host)
         self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
-        if local := {vmid for vmid, guest in snapshot.state.guests.items() if guest.node == host.node}:
-            self._guests = assess(snapshot, local)
-        self._guest_troubles = [*self._troubles_of_answers(is_quorate=host.cfs.quorate())]
+        nodes = {host.node, *self._proxmox_nodes_to_assess(snapshot)}
+        if owners := {vmid: each.node for vmid, each in snapshot.state.guests.items() if each.node in nodes}:
+            self._guests = assess(snapshot, owners)
+        self._guest_troubles = [*self._troubles_of_answers(owners, is_quorate=host.cfs.quorate())]
         return []
 
-    def _troubles_of_answers(self, *, is_quorate: bool) -> Iterator[Trouble]:
+    def _proxmox_nodes_to_assess(self, snapshot: Snapshot) -> set[str]:
+        """Return those whose `Verdict.assessor` this node is once it has reported."""
+        nodes = snapshot.proxmox & {*self._online}
+        if nodes and any(node < self._host.node for node in read_verdict(self._host.settings).current):
+            return set()
+        return nodes
+
+    def _troubles_of_answers(self, owners: Mapping[int, str], *, is_quorate: bool) -> Iterator[Trouble]:
         for vmid, (failover, backup) in self._guests.items():
-            subject = f"guest/{vmid}"
-            if failover.code or (failover.state == "unknown" and is_quorate):
+            subject, node = f"guest/{vmid}", owners[vmid]
+            if failover.code or (failover.state == "unknown" and is_quorate and node == self._host.node):
                 kind = Kind[failover.code] if failover.code else Kind.CHECK_FAILED
-                evidence = f"guest {vmid}, if {self._host.node} dies: {failover.text}"
-                commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {self._host.node}")
+                evidence = f"guest {vmid}, if {node} dies: {failover.text}"
+                commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {node}")
                 yield Trouble(kind, evidence, commands, subject)
             if backup.code:
                 storage, is_volume, _ = str(backup.details.get("volid")).partition(":backup/")
                 again = f"vzdump {vmid} --storage {storage if is_volume else 'STORAGE'}"
-                commands = ("pvenode task list --typefilter vzdump", again)
+                commands = (f"{node}# pvenode task list --typefilter vzdump", f"{node}# {again}")
                 if backup.code.startswith("RESTORE_TEST_"):
                     again = f"pvesm test-restore {shlex.quote(str(backup.details.get('volid')))}"
                     commands = ("pvenode task list --typefilter restoretest", again)

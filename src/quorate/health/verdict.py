@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import State, cluster_state_of
 from quorate.config.availability.ha import resource_id
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
@@ -29,6 +30,8 @@ class Verdict:
     state: State
     reports: Mapping[str, Report]
     now: int
+    proxmox: Set[str] = frozenset()
+    """The nodes that run Proxmox VE, and never report."""
 
     @cached_property
     def online(self) -> list[str]:
@@ -39,7 +42,16 @@ class Verdict:
     def current(self) -> dict[str, Report]:
         """The reports that still count."""
         recent = {node for node, each in self.reports.items() if abs(self.now - each.time) <= SILENCE_SECONDS}
-        return {node: self.reports[node] for node in self.online if node in recent}
+        return {node: self.reports[node] for node in self.monitored if node in recent}
+
+    @property
+    def monitored(self) -> list[str]:
+        """The nodes that should report."""
+        return [node for node in self.online if node not in self.proxmox]
+
+    def assessor(self, node: str) -> str:
+        """Return the node that assesses the guests of ``node``."""
+        return min(self.current, default=node) if node in self.proxmox and node in self.online else node
 
     @property
     def is_quorate(self) -> bool:
@@ -65,7 +77,7 @@ class Verdict:
     def states(self, vmid: int) -> Sequence[str]:
         """Return the states of a guest's two answers."""
         guest = self.state.guests[vmid]
-        report = self.current.get(guest.node)
+        report = self.current.get(self.assessor(guest.node))
         if report is None or vmid not in report.states:
             return "unknown" if resource_id(guest.kind, vmid) in self.state.ha else "none", "unknown"
         failover, backup = report.states[vmid]
@@ -74,7 +86,8 @@ class Verdict:
     def answers(self, vmid: int) -> list[Mapping[str, Any]]:
         """Return a guest's two answers. The reports must have been read with them."""
         node = self.state.guests[vmid].node
-        published = self.current[node].answers.get(vmid) if node in self.current else None
+        report = self.current.get(self.assessor(node))
+        published = report.answers.get(vmid) if report else None
         cause = "is offline" if node not in self.online else "has no current assessment"
         texts = {"unknown": f"unknown, because its node {node} {cause}", "none": "not asked for (no HA)"}
         return [
@@ -105,7 +118,11 @@ class Verdict:
         for node in offline:
             trouble = Trouble(Kind.NODE_OFFLINE, f"{node} is offline", ("pvecm doctor",), f"node/{node}")
             yield self._finding(trouble, [node])
-        for node in sorted({*self.online} - self.current.keys()):
+        for node in sorted(self.proxmox & {*self.online}):
+            evidence = f"{node} runs Proxmox VE: keep monitoring it as before"
+            commands = (f"{node}# pvesr status", f"{node}# pvenode task list --errors")
+            yield self._finding(Trouble(Kind.NODE_UNMONITORED, evidence, commands, f"node/{node}"), [node])
+        for node in sorted({*self.monitored} - self.current.keys()):
             evidence = f"{node} has sent no report; the first one follows half a minute after a boot"
             if node in self.reports:
                 age = self.now - self.reports[node].time
@@ -124,4 +141,5 @@ class Verdict:
 def read_verdict(settings: Settings, *, with_answers: bool = False) -> Verdict:
     """Read the reports from the local pmxcfs. Needs no privileges. Raises CfsError."""
     cfs, state = Cfs(settings), cluster_state_of(settings).state(with_usage=with_answers)
-    return Verdict(state, read_reports(cfs, state.nodes(), with_answers=with_answers), int(cfs.clock.now()))
+    reports = read_reports(cfs, state.nodes(), with_answers=with_answers)
+    return Verdict(state, reports, int(cfs.clock.now()), proxmox_nodes(cfs))

@@ -90,6 +90,12 @@ def restarts(target: str, seconds: int, replica: ReplicaUse | None, doubts: Sequ
     )
 
 
+def restarts_unverified(target: str, doubts: Sequence[str]) -> Answer:
+    """Describe a recovery from a replica that Proxmox VE keeps."""
+    text = "; ".join([f"restarts on {target} from a replica of unknown age: see 'pvesr status'", *doubts])
+    return Answer("warning", text, "FAILOVER_DEGRADED") if doubts else Answer("unknown", text)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupFacts:
     status: BackupStatus

@@ -13,7 +13,7 @@ from quorate.config.backup.jobs import Job
 from quorate.config.backup.repository import remote_address, serving_node
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.entries import entries
-from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer
+from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer, unknown
 from quorate.protection.snapshot import Snapshot
 from quorate.storage.backends.restic.setup import read_state
 from quorate.storage.traits import traits_of
@@ -35,6 +35,12 @@ class Backups:
         snapshot, jobs = self._snapshot, [self._jobs[name] for name in guest.jobs if name in self._jobs]
         if not jobs and guest.backup.time is None:
             return backup_answer(BackupFacts(status=guest.backup))
+        problems = [self._job_problem(job, guest.node) for job in jobs]
+        job_problem = f"job '{jobs[0].id}' cannot run: {problems[0]}" if jobs and all(problems) else None
+        if jobs and guest.node in snapshot.proxmox:
+            if job_problem:
+                return Answer("warning", job_problem, "BACKUP_JOB_INVALID")
+            return unknown(f"{guest.node} runs Proxmox VE, which does not record its backups")
         config = snapshot.config(guest.vmid)
         disks = {each.key for each in entries(config) if not each.key.startswith(("efidisk", "tpmstate"))}
         try:
@@ -45,7 +51,6 @@ class Backups:
         missing = [
             each.key for each in choices if not (each.included if saved is None else each.key in saved)
         ]
-        problems = [self._job_problem(job, guest.node) for job in jobs]
         server = self._server(guest)
         place, unavailable = self._locate(guest, server) if guest.backup.archive else ("same-node", None)
         test = read_result(snapshot.cfs, guest.vmid)
@@ -63,9 +68,7 @@ class Backups:
                 place=place,
                 server=server,
                 unavailable=unavailable,
-                job_problem=f"job '{jobs[0].id}' cannot run: {problems[0]}"
-                if jobs and all(problems)
-                else None,
+                job_problem=job_problem,
                 is_overdue=is_overdue(snapshot.host.settings, guest, jobs, snapshot.now),
                 excluded=missing,
                 unsaved=[each.key for each in choices if each.included and each.key in missing],
@@ -88,6 +91,8 @@ class Backups:
         if node in self._snapshot.facts and not self._snapshot.facts[node].has_scheduler:
             return f"pvescheduler is stopped on {node}"
         storage = job.values.get("storage")
+        if node in self._snapshot.proxmox and storage in self._repositories:
+            return f"{node} runs Proxmox VE, which cannot use the restic storage '{storage}'"
         if storage is None or "script" in job.values or not self._snapshot.online.get(node):
             return None  # a hook may be what mounts the storage
         return self._snapshot.storage_problem(node, storage)

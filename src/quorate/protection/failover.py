@@ -9,7 +9,7 @@ from quorate.config.replication import Job
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.jobs import job_to, jobs_of
-from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.records import read_replica, unrecorded_targets
 from quorate.guests.core.replicas.risk import REPORT_INTERVAL, read_risk
 from quorate.ha.engine.what_if import GuestForecast
 from quorate.ha.failover_time import fence_wait
@@ -61,6 +61,8 @@ class Failovers:
             for job in jobs_of(snapshot.cfs, vmid):
                 if problem := self._job_problem(job, guest.node):
                     reasons.append(f"replication job {job.id} {problem}")
+                if guest.node in snapshot.proxmox and job.target not in snapshot.proxmox:
+                    reasons.append(f"Proxmox VE does not record its replica on {job.target} for quorate")
                 if not view.members.get(job.target):
                     reasons.append(f"its replica's node {job.target} is offline")
                 elif view.manager is not None and view.manager.wants_maintenance(job.target):
@@ -86,11 +88,15 @@ class Failovers:
             doubts.append("HA has no working master")
         if target not in view.agents or not is_fresh(view.agents[target].timestamp, view.wall_time):
             doubts.append(f"pve-ha-lrm on {target} does not report")
-        if target not in snapshot.facts:
+        if target not in snapshot.facts and not {target, forecast.node} <= snapshot.proxmox:
             doubts.append(f"{target} does not report its health")
+        if target in unrecorded_targets(snapshot.cfs, vmid, forecast.node):
+            return answers.restarts_unverified(target, doubts)
         if not any(
             each.is_attached for each in local_entries(snapshot.config(vmid), snapshot.state.storages)
         ):
+            if target in snapshot.proxmox and not doubts:
+                return answers.unknown(f"HA would choose {target}, which runs Proxmox VE and is not checked")
             return answers.restarts(target, seconds, None, doubts)
         replica = self._replica(vmid, forecast.node, target)
         if replica is None:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.packed import pack, unpack
+from quorate.cfs.peers import proxmox_nodes
 
 KEY: Final = "kv/health-facts"
 
@@ -35,10 +36,10 @@ class NodeFacts:
 
 def read_node_facts(cfs: Cfs) -> dict[str, NodeFacts]:
     """Return the last facts of each member that has published any. Raises CfsError."""
-    facts, members = {}, cfs.members().nodes
+    facts, members, proxmox = {}, cfs.members().nodes, proxmox_nodes(cfs)
     for node, value in sorted(cfs.status_of_all(KEY).items()):
-        if members and node not in members:  # pmxcfs keeps the values of a removed node
-            continue
+        if node in proxmox or (members and node not in members):
+            continue  # pmxcfs keeps the values of a node that was reinstalled or removed
         with suppress(ValueError, TypeError):
             values = unpack(value)
             facts[node] = NodeFacts(**{key: values[key] for key in NodeFacts.__slots__ if key in values})

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache
 from typing import Final
 
+from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import cluster_state_of, number
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.config.guest import GuestFile, path_of
@@ -34,6 +35,7 @@ class Snapshot:
         self.state = cluster_state_of(host.settings).state()
         self.online = self.state.nodes()
         self.facts = read_node_facts(self.cfs)
+        self.proxmox = proxmox_nodes(self.cfs)
         self._forecasts: dict[str, Forecast] = {}
 
     @cached_property

@@ -35,7 +35,9 @@ class Targets:
             return
         agent = view.agents.get(node)
         reported = agent.unavailable if agent and is_fresh(agent.timestamp, view.wall_time) else None
-        if facts is None:
+        if node in self._snapshot.proxmox:
+            yield f"{node} runs Proxmox VE: use 'pvesr' and 'ha-manager add' for it"
+        elif facts is None:
             yield f"{node} has not reported its health yet: see 'systemctl status pve-health' there"
         elif problem := reported or facts.watchdog_problem:
             yield f"{node} has no watchdog: {problem}"

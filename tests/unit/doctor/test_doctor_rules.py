@@ -516,7 +516,7 @@ def test_the_table_has_every_trouble() -> None:
         and not k.name.startswith(
             ("NOTIFY_", "GUEST_", "FAILOVER_", "SLOW_C")
         )  # tests/lab/ha/test_protect.py
-        and k not in (Kind.NODE_SILENT, Kind.CHECK_FAILED)  # tests/unit/health
+        and k not in (Kind.NODE_SILENT, Kind.NODE_UNMONITORED, Kind.CHECK_FAILED)  # tests/unit/health
         and k is not Kind.STORAGE_FULL  # tests/lifetime/verdicts.py
         and not k.name.startswith("RESTORE_TEST_")  # tests/unit/health, tests/unit/backup
         and k not in (Kind.SECURITY_UPDATES, Kind.REBOOT_NEEDED, Kind.OLD_QEMU)  # tests/unit/upgrade

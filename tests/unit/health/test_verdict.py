@@ -55,6 +55,19 @@ def test_silent_node_is_a_finding_and_its_guests_are_unknown(report):
     assert subject.count([100]).items() >= {"protected": 0, "unknown": 1}.items()
 
 
+def test_first_reporting_node_answers_for_the_guests_of_a_proxmox_node():
+    changes = {"n2": None, "n3": {"states": {100: ["warning", "none"]}}}
+    subject = replace(verdict(n1={"states": {100: ["error", "none"]}}, **changes), proxmox={"n2"})
+    assert (keys(subject), subject.states(100)) == (["NODE_UNMONITORED node/n2"], ("error", "none"))
+    subject = replace(verdict(n1=None, **changes), proxmox={"n2"})
+    assert subject.states(100) == ("warning", "none")
+
+
+def test_guests_of_an_offline_proxmox_node_are_unknown():
+    subject = replace(verdict(["n2"], n1={"online": ["n1", "n3"]}), proxmox={"n2"})
+    assert (keys(subject), subject.states(100)) == (["NODE_OFFLINE node/n2"], ("unknown", "unknown"))
+
+
 def test_failover_answer_is_void_as_soon_as_another_node_leaves():
     subject = verdict(offline=["n3"])
     assert (keys(subject), subject.states(100)) == (["NODE_OFFLINE node/n3"], ("unknown", "ok"))

@@ -65,7 +65,7 @@ def to_text(result: Mapping[str, Any]) -> str:
 def _refresh(settings: Settings) -> None:
     if sys.stderr.isatty():
         print("running all checks ...", file=sys.stderr)
-    if pending := refresh(settings, lambda verdict: verdict.online, REFRESH_SECONDS):
+    if pending := refresh(settings, lambda verdict: verdict.monitored, REFRESH_SECONDS):
         print(f"no new report from {', '.join(pending)} within {REFRESH_SECONDS:g} s", file=sys.stderr)
 
 

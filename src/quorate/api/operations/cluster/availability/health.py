@@ -32,6 +32,8 @@ from quorate.tasks.caller_warnings import warn_caller
 
 MAX_TITLES: Final = 3
 """In the summary."""
+_BLIND: Final = (Kind.NODE_OFFLINE.name, Kind.NODE_SILENT.name, Kind.NODE_UNMONITORED.name)
+"""Muting one of these hides why guests are not assessed."""
 
 
 def describe_health(ctx: Context) -> dict[str, Any]:
@@ -49,10 +51,14 @@ def describe_health(ctx: Context) -> dict[str, Any]:
     is_partial = len(findings) < len(everything) or not caller.may("/", "Sys.Audit")
     if is_partial and counts["unknown"]:  # the finding that explains it may be hidden
         titles.append("the protection of a guest is unknown")
+    if not titles and counts["unknown"] and any(each.code in _BLIND for each in findings):
+        caveat = f"; the protection of {counts['unknown']} of {counts['total']} guests is unknown"
+    else:
+        caveat = ""
     muted = [{**each._asdict(), "muted": mutes[each.key]} for each in findings if each.key in mutes]
     return {
         "status": active[0].severity if active else "warning" if titles else "ok",
-        "summary": _summary(titles, len(muted)),
+        "summary": _summary(titles, len(muted)) + caveat,
         "partial": is_partial,
         "findings": [*(each._asdict() for each in active), *muted],
         "guests": counts,

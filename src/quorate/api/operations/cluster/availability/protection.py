@@ -10,6 +10,7 @@ from quorate.api.operations.cluster.replication import host_of
 from quorate.api.operations.nodes.guest.backup_access import require
 from quorate.base.waiting import wait_until
 from quorate.cfs.log import record
+from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import State
 from quorate.config.availability.durations import duration_text, parse_duration
 from quorate.health.reports import request_refresh
@@ -67,7 +68,7 @@ def _make_plan(host: Host, request: Request) -> Plan:
 
     def have_all_reported() -> bool:
         online = {name for name, member in host.cfs.members().nodes.items() if member.online}
-        return online <= read_node_facts(host.cfs).keys()
+        return online - proxmox_nodes(host.cfs) <= read_node_facts(host.cfs).keys()
 
     if not have_all_reported():  # a node has just booted or joined
         request_refresh(host.cfs)
