@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from quorate.cfs.maintenance import read_drains
+from quorate.cfs.peers import NO_LIVE_MIGRATION
 from quorate.config.availability.ha import resource_id
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
@@ -146,6 +147,8 @@ class ClusterFacts:
     def _live_blocker(
         self, guest: Resident, file: GuestFile, node: str, with_local_disks: bool
     ) -> str | None:
+        if node in self._snapshot.proxmox:
+            return NO_LIVE_MIGRATION
         storages = self._snapshot.state.storages
         if not local_entries(file.current.values, storages):
             return None

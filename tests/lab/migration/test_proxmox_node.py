@@ -19,6 +19,7 @@ HOLD_SYNC = """printf '#!/bin/sh\\nwhile test -e /run/hold-sync; do touch /run/h
 VM = "--kvm 0 --memory 32 --vga none --scsi0 local:0.01 --scsi1 local:0.01,format=qcow2"
 IMAGES = "cd /var/lib/vz/images; find . -mindepth 2 -maxdepth 2 | sort"
 SUMS = "cd /var/lib/vz/images/100; md5sum vm-100-disk-0.raw vm-100-disk-1.qcow2"
+JOB = r"printf 'local: 100-0\n\ttarget n2\n\tdisable 1\n' > /etc/pve/replication.cfg"  # pvesr refuses it
 PROVOKED = f"{NODE_FAILURE}|:(qmigrate|vzmigrate|qmstart|vzstart):|only a job on ZFS"
 
 
@@ -115,7 +116,7 @@ def test_migrateall_moves_a_stopped_vm_and_restarts_a_container(lab):
 def test_refusals_come_before_anything_is_stopped(lab):
     n1, n2 = lab.nodes
     create_vm(n1, "--layout legacy")
-    sh(n1, "qm start 100; pvesr create-local-job 100-0 n2 --disable 1")
+    sh(n1, f"qm start 100; {JOB}")
     sh(n2, ": > /run/stand-in.log")
     assert "use 'qm migrate 100 n2 --restart'" in sh(
         n1, "qm migrate 100 n2 --online --with-local-disks", fails=True
@@ -258,7 +259,7 @@ def test_ha_relocates_a_vm_and_a_container(lab):
         )
 
     wait_started(n1)
-    pid = sh(n1, "pvesr create-local-job 100-0 n2 --disable 1 &>/dev/null; cat /run/qemu-server/100.pid")
+    pid = sh(n1, f"{JOB}; cat /run/qemu-server/100.pid")
     assert "only a job on ZFS" in sh(n1, "ha-manager relocate vm:100 n2 --wait", fails=True)
     wait_started(n1)
     assert sh(n1, "pvesr delete 100-0 --force 1 &>/dev/null; cat /run/qemu-server/100.pid") == pid

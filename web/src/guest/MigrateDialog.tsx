@@ -18,7 +18,8 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
   const [chosen, setChosen] = useState<string>();
   const allowed = found.data?.allowed_nodes ?? [];
   const refused = Object.entries(found.data?.not_allowed_nodes ?? {});
-  const target = chosen ?? allowed[0] ?? "";
+  const byRestart = found.data?.["restart-nodes"] ?? [];
+  const target = chosen ?? allowed.find((name) => !byRestart.includes(name)) ?? allowed[0] ?? "";
   const hindrances = [
     ...(found.data?.obstacles ?? []),
     ...(found.data?.local_resources ?? []).map((option) => `It uses a device of ${node} (${option}).`),
@@ -27,6 +28,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
   const partners = found.data?.["dependent-ha-resources"] ?? [];
   const isRunning = found.data?.running === 1;
   const [isRestart, setRestart] = useState(false);
+  const lacksRestart = isRunning && !isRestart && byRestart.includes(target);
   const mayRestart = useRights().on(`/vms/${vmid}`, "VM.PowerMgmt");
   const [wanted, setStorage] = useState("");
   const there = usePolled(disks.length > 0 && target !== "" ? "/nodes/{node}/storage" : null, { node: target, enabled: true, content: "images" });
@@ -38,7 +40,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
       title={`Migrate ${label}`}
       description={found.data && (isRunning ? (isRestart ? "It is shut down, moved and started." : "It goes on running while it moves.") : "It is stopped, and stays so.")}
       submitLabel="Migrate"
-      canSubmit={target !== "" && hindrances.length === 0}
+      canSubmit={target !== "" && hindrances.length === 0 && !lacksRestart}
       onSubmit={async () => {
         const local = disks.length > 0 ? { "with-local-disks": true, ...(storage === "" ? {} : { targetstorage: storage }) } : {};
         tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/migrate", { node, vmid, target, ...(isRestart ? { restart: true } : { online: isRunning }), ...local }));
@@ -74,6 +76,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
             />
           )}
           {isRunning && mayRestart && <CheckField label="Restart it" hint="For a node that runs Proxmox VE, or has another CPU." value={isRestart} onChange={setRestart} />}
+          {lacksRestart && <Alert variant="warning" isInline component="p" title={`${target} runs Proxmox VE, so the VM can only move stopped or by a restart.`} />}
           {partners.length > 0 && <Alert variant="info" isInline component="p" title={`An HA rule moves these with it: ${partners.join(", ")}`} />}
           {hindrances.map((text) => (
             <Alert key={text} variant="danger" isInline component="p" title={text} />

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.cfs.peers import proxmox_nodes
 from quorate.config.lines import encode
 from quorate.config.replication import Job, has_section, load_jobs, remove_job, set_job
 from quorate.config.sections import SectionFile
@@ -17,7 +18,7 @@ from quorate.guests.core.replicas.marks import clear_marks
 from quorate.guests.core.replicas.recent_losses import forget_loss
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.state import update_state
-from quorate.guests.core.replicas.volumes import check_sendable, replicated_volumes
+from quorate.guests.core.replicas.volumes import check_sendable, replicated_volumes, suits_proxmox
 from quorate.guests.replication.status import read_status
 from quorate.node.files import check_digest
 from quorate.node.host import Host
@@ -42,6 +43,12 @@ def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object
         selection = replicated_volumes(host, vmid)
         if not (volumes := selection.volumes):
             raise ReplicationError("No replicatable volumes found")
+        proxmox = proxmox_nodes(host.cfs) & {guest.node, target}
+        if proxmox and not suits_proxmox(Storages(host), selection, guest.node):
+            raise ReplicationError(
+                f"node '{min(proxmox)}' runs Proxmox VE, which replicates only volumes on ZFS: move the"
+                " guest's volumes there, or choose another node"
+            )
         if guest.node == host.node and selection.method == "snapshot":
             with suppress(StorageError):  # the first run reports a storage that is down
                 check_sendable(host, volumes)

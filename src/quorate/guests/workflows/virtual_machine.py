@@ -153,7 +153,10 @@ class VirtualMachine:
             situation = Situation.of(self._host, self.vmid)
         except MigrationError as err:
             return [str(err)]
-        return list(situation.obstacles(target, with_local_disks=with_local_disks))
+        return [
+            *situation.obstacles(target, with_local_disks=with_local_disks),
+            *task.known_proxmox_blockers(self._host, self.vmid, self.kind, target),
+        ]
 
     def relocation_blocker(self, target: str) -> str | None:
         file, storages = read_config(self._host, self.vmid), storages_of(self._host)

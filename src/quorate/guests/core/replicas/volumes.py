@@ -86,6 +86,12 @@ def check_sendable(host: Host, volumes: Iterable[str]) -> None:
             )
 
 
+def suits_proxmox(storages: Storages, selection: Selection, node: str) -> bool:
+    """Return whether Proxmox VE can send and receive these volumes of ``node``. Raises StorageError."""
+    kinds = {storages.storage(volid.partition(":")[0], node).kind for volid in selection.volumes}
+    return selection.method == "snapshot" and kinds <= {"zfspool"}
+
+
 def bitmap_reason(storages: Storages, selection: Selection, node: str) -> str:
     """Say why a guest is not replicated by storage snapshots. Raises StorageError."""
     for volume in selection.volumes:

@@ -15,7 +15,7 @@ from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.migration import disks
 from quorate.guests.migration.cold.guest import ColdGuest, LocalVolume
-from quorate.guests.migration.cold.replicas import plan_replica
+from quorate.guests.migration.cold.replicas import misread_jobs, plan_replica
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.vm.replica_plan import ReplicaPlan
@@ -50,9 +50,7 @@ def plan_copies(
     replica, blockers = plan_replica(host, file.vmid, volumes, options, to_proxmox=to_proxmox)
     refused += blockers
     if to_proxmox:
-        lost = (name for name in file if file[name].values.get("snapstate") == LOST_SNAPSHOT)
-        refused += [f"snapshot '{name}' was lost in a failover: delete it with --force 1" for name in lost]
-        refused += guest.misread(file)
+        refused += misread(host, guest, file)
     copies = []
     for volume in volumes:
         if replica is not None and volume.volid in replica.selection.volumes:
@@ -64,6 +62,17 @@ def plan_copies(
     if refused:
         raise MigrationError("\n".join([*refused, "can't migrate the guest - check log"]))
     return copies, replica
+
+
+def misread(host: Host, guest: ColdGuest, file: GuestFile) -> list[str]:
+    """Return what Proxmox VE would misread in a guest's config and jobs. Raises what `plan_copies` does."""
+    assert file.vmid is not None
+    lost = (name for name in file if file[name].values.get("snapstate") == LOST_SNAPSHOT)
+    return [
+        *misread_jobs(host, file.vmid),
+        *(f"snapshot '{name}' was lost in a failover: delete it with --force 1" for name in lost),
+        *guest.misread(file),
+    ]
 
 
 def backup_warnings(host: Host, vmid: int) -> Iterator[str]:

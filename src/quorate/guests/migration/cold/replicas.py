@@ -14,7 +14,7 @@ from quorate.guests.core.replicas.marks import Mark, clear_marks, read_marks
 from quorate.guests.core.replicas.method import Peer
 from quorate.guests.core.replicas.plan import is_fast
 from quorate.guests.core.replicas.records import forget_replica
-from quorate.guests.core.replicas.volumes import Selection, replicated_volumes
+from quorate.guests.core.replicas.volumes import replicated_volumes, suits_proxmox
 from quorate.guests.migration.cold.guest import LocalVolume
 from quorate.guests.migration.disks import target_of
 from quorate.guests.migration.outgoing import OutgoingMigration
@@ -43,8 +43,6 @@ def plan_replica(
     ]
     if read_marks(host.cfs, vmid, [Mark.RECOVERED]):
         refused.append("its recovery from a replica is not complete: start it on this node first")
-    if to_proxmox:
-        refused += [reason for job in jobs for reason in _misread(host, job, selection)]
     for volume in (each for each in volumes if each.volid in selection.volumes):
         storage = volume.volid.partition(":")[0]
         if (used or to_proxmox) and target_of(storage, options.mapping) != storage:
@@ -54,10 +52,14 @@ def plan_replica(
     return ReplicaPlan(job=used, selection=selection) if used else None, refused
 
 
-def _misread(host: Host, job: Job, selection: Selection) -> Iterator[str]:
-    """Yield why Proxmox VE would not run the job as it is configured."""
-    kinds = {Storages(host).storage(volid.partition(":")[0]).kind for volid in selection.volumes}
-    if selection.method != "snapshot" or kinds - {"zfspool"}:
+def misread_jobs(host: Host, vmid: int) -> list[str]:
+    """Return why Proxmox VE would not run a guest's jobs as they are configured."""
+    with raising(MigrationError, ReplicationError):
+        return [reason for job in jobs_of(host.cfs, vmid) for reason in _misread(host, job)]
+
+
+def _misread(host: Host, job: Job) -> Iterator[str]:
+    if not suits_proxmox(Storages(host), replicated_volumes(host, job.guest), host.node):
         yield f"only a job on ZFS moves to Proxmox VE: run 'pvesr delete {job.id}', and wait until it is gone"
         return
     if own := ",".join(key for key in ("keep_lost", "max_loss") if getattr(job, key) is not None):

@@ -13,7 +13,7 @@ from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.migration.addresses import Usual, target_address
 from quorate.guests.migration.cold.container import ColdContainer
 from quorate.guests.migration.cold.guest import ColdGuest
-from quorate.guests.migration.cold.plan import backup_warnings, plan_copies
+from quorate.guests.migration.cold.plan import backup_warnings, misread, plan_copies
 from quorate.guests.migration.cold.replicas import replicate
 from quorate.guests.migration.cold.source import ColdSource
 from quorate.guests.migration.cold.target import ColdTarget
@@ -98,6 +98,12 @@ def check_for_proxmox(config: ConfigStore, host: Host, target: str) -> None:
     options = MigrationOptions(target=target, force=True)  # as HA migrates; it checks the devices itself
     with failing():
         plan_copies(host, guest, config.read(), options, to_proxmox=True)
+
+
+def misread_by_proxmox(config: ConfigStore, host: Host) -> list[str]:
+    """Return the blockers that no option of the migration avoids."""
+    with failing():
+        return misread(host, _TYPES[config.kind](host, config.vmid), config.read())
 
 
 def recover(journey: OutgoingMigration) -> Place:

@@ -26,7 +26,7 @@ from quorate.guests.migration.protocol import MigrationError, migrate
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.sockets import failing
-from quorate.guests.migration.vm.task import Begin, logged, runs_cold, supervised
+from quorate.guests.migration.vm.task import Begin, known_proxmox_blockers, logged, runs_cold, supervised
 from quorate.guests.replication.run import update_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -55,7 +55,8 @@ def blockers(host: Host, vmid: int, target: str) -> list[str]:
             replicated = _replicated(host, vmid, file, target)
     except MigrationError as err:
         return [str(err)]
-    return plan_migration(host, file, target, running=running, replicated=replicated).blockers
+    plan = plan_migration(host, file, target, running=running, replicated=replicated)
+    return [*plan.blockers, *known_proxmox_blockers(host, vmid, "lxc", target)]
 
 
 def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> tuple[OutgoingMigration, Work]:

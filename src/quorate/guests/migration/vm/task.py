@@ -17,6 +17,7 @@ from typing import Final
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
+from quorate.cfs.peers import proxmox_nodes
 from quorate.guests.core.config.reader import LABELS
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest, MigrationOptions
@@ -112,6 +113,19 @@ def proxmox_blocker(host: Host, vmid: int, target: str) -> str | None:
     except MigrationError as err:
         return str(err).splitlines()[0]
     return None
+
+
+def known_proxmox_blockers(host: Host, vmid: int, kind: str, target: str) -> list[str]:
+    """Return what ``target`` would misread, if it is known to run Proxmox VE. Asks no node or storage."""
+    try:
+        with failing():
+            if target not in proxmox_nodes(host.cfs):
+                return []
+            from quorate.guests.migration.cold import task
+
+            return task.misread_by_proxmox(ConfigStore(host, vmid, kind), host)
+    except MigrationError as err:
+        return [str(err)]
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.common import API
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
+from quorate.cfs.peers import proxmox_nodes
 from quorate.guests.core.config.sizes import parse_size
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.local import local_guests
@@ -23,6 +24,7 @@ from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.vm.preconditions import Situation, check_target
+from quorate.guests.migration.vm.task import known_proxmox_blockers
 from quorate.guests.qemu.passthrough.mobility import (
     live_blockers,
     mapped_resources,
@@ -55,11 +57,11 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
     with refusing():
         situation = Situation.of(host, int(vmid))
         with failing():
-            members = host.cfs.members().nodes
+            members, proxmox = host.cfs.members().nodes, proxmox_nodes(host.cfs)
     others = [other for other in sorted(members) if other != ctx.node and target in (None, other)]
     previews = ha_previews(ctx, "qemu", vmid, others)
     lacking = {
-        other: _lack(situation, other, previews.get(other), is_online=members[other].online)
+        other: _lack(host, situation, other, previews.get(other), is_online=members[other].online)
         for other in others
     }
     dependent = sorted({sid for preview in previews.values() for sid in preview.comigrated})
@@ -89,6 +91,7 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
         "has-dbus-vmstate": 1,
         "obstacles": [*plan.refused, *(live_blockers(conf, situation.mappings) if situation.running else ())],
         **({"dependent-ha-resources": dependent} if dependent else {}),
+        **({"restart-nodes": restart} if (restart := sorted(proxmox & {*others})) else {}),
     }
 
 
@@ -104,7 +107,7 @@ def _size(host: Host, situation: Situation, disk: disks.Disk) -> int:
 
 
 def _lack(
-    situation: Situation, node: str, preview: MovePreview | None, *, is_online: bool
+    host: Host, situation: Situation, node: str, preview: MovePreview | None, *, is_online: bool
 ) -> dict[str, object]:
     """Return the blockers for migrating the VM to a node; empty if there are none."""
     found: dict[str, object] = {} if is_online else {"offline": 1}
@@ -114,6 +117,8 @@ def _lack(
         found["unavailable-resources"] = keys
     if blocking := ha_blockers(preview, "qemu", situation.vmid):
         found["blocking-ha-resources"] = blocking
+    if blockers := known_proxmox_blockers(host, situation.vmid, "qemu", node):
+        found["blockers"] = blockers
     return found
 
 
@@ -257,6 +262,11 @@ OPERATIONS: Final = [
                 ),
                 "dependent-ha-resources": Array(
                     items=String(), description="HA resources that move with the VM.", optional=True
+                ),
+                "restart-nodes": Array(
+                    items=String(),
+                    description="Nodes of Proxmox VE, to which a running VM moves only with 'restart'.",
+                    optional=True,
                 ),
                 "has-dbus-vmstate": Integer(
                     description="1: a live migration can copy the firewall's tracked connections.",
