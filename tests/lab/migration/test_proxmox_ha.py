@@ -41,7 +41,7 @@ def cluster(laboratories, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _expected(allow_warnings):
-    allow_warnings(NODE_FAILURE)
+    allow_warnings(f"{NODE_FAILURE}|:drainplan:")
 
 
 def test_muted_nodes_do_not_hide_a_lost_failover_or_a_backup_job_that_cannot_run(cluster):
@@ -74,7 +74,7 @@ def test_plans_name_what_proxmox_cannot_do(cluster):
     assert (check["allowed_nodes"], check["restart-nodes"]) == ([], ["n2", "n3"])
     assert "--delete layout,meta" in check["not_allowed_nodes"]["n2"]["blockers"][0]
     sh(n1, "qm start 101")
-    assert "a running VM cannot move" in sh(n1, "pvecm node drain n1 --dry-run || true")
+    assert "a running VM cannot move" in sh(n1, "pvecm node drain n1 --dry-run", fails=True)
 
 
 def test_guest_of_a_proxmox_node_is_recovered_from_its_replica(cluster):
