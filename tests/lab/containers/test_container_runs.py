@@ -303,7 +303,7 @@ def test_status_and_console_are_available_on_another_node(ct, lab, allow_warning
 
     console = api.call("POST", f"{path}/termproxy").data
     assert api.call("GET", f"{path}/vncwebsocket", {"port": console["port"], "vncticket": "x"}).status != 200
-    client = inspect.getsource(console_client).replace("from tests.real.api_host", "# ")
+    client = inspect.getsource(console_client)
     target = f"/api2/json{path}/vncwebsocket?" + urlencode(
         {"port": console["port"], "vncticket": console["ticket"]}
     )

@@ -9,10 +9,11 @@ import ssl
 import struct
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, urlencode
 
-from tests.real.api.api_host import ApiHost, Session
+if TYPE_CHECKING:  # this file also runs alone, inside a lab node
+    from tests.real.api.api_host import ApiHost, Session
 
 SECONDS: Final = 30.0
 TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
