@@ -31,12 +31,16 @@ def attempt(call: Callable[[], T]) -> Outcome[T]:
 class Child(Generic[T]):
     """The call and all that it starts form one process group. No method waits."""
 
-    def __init__(self, call: Callable[[], T], now: float, timeout: float) -> None:
-        """``now``: monotonic. Raises OSError."""
+    def __init__(self, call: Callable[[], T], now: float, timeout: float, *, kill_rest: bool = False) -> None:
+        """``now``: monotonic. Raises OSError.
+
+        ``kill_rest``: end the group when the call returns. The command of a thread that it has abandoned
+        would run on without a timeout. Not for mail, which an MTA may deliver in the background.
+        """
         self.started, self._timeout = now, timeout
         self._file = os.fdopen(os.memfd_create("result"), "w+b", buffering=0)
         self._is_reaped = self._is_gone = False
-        self._pid = fork_child(lambda: self._run(call))
+        self._pid = fork_child(lambda: self._run(call, kill_rest))
         with suppress(OSError):  # the child does the same, whichever comes first
             os.setpgid(self._pid, self._pid)
 
@@ -71,6 +75,8 @@ class Child(Generic[T]):
         self._is_reaped = self._is_reaped or os.waitpid(self._pid, os.WNOHANG)[0] != 0
         return self._is_reaped
 
-    def _run(self, call: Callable[[], T]) -> None:
+    def _run(self, call: Callable[[], T], kill_rest: bool) -> None:
         os.setpgid(0, 0)
         self._file.write(pickle.dumps(attempt(call)))
+        if kill_rest:
+            os.killpg(os.getpid(), signal.SIGKILL)

@@ -76,7 +76,7 @@ class Runner:
             slot.failure = "its last run is still blocked"
             return
         try:
-            slot.child = Child(partial(slot.check.run, self._host), now, self._timeout)
+            slot.child = Child(partial(slot.check.run, self._host), now, self._timeout, kill_rest=True)
             slot.due = now + slot.check.interval
         except OSError as err:
             slot.failure = f"unable to start it: {err.strerror}"

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 
 import pytest
 
@@ -50,12 +51,17 @@ def test_hung_checks_time_out_and_do_not_starve_the_others():
     assert finish(runner, TIMEOUT) == ["it: no result within 45 s"] * MAX_RUNNING
 
 
+def test_command_that_a_check_has_abandoned_does_not_block_its_next_run():
+    runner = runner_of(lambda _: os.spawnlp(os.P_NOWAIT, "sleep", "sleep", "99") and [])
+    assert finish(runner, 0) == []
+    wait_for(lambda: not runner.poll(0) and not runner.slots[0].child, timeout=30, what="the command's end")
+    assert finish(runner, SLOW) == []
+
+
 def test_check_is_not_repeated_while_a_process_of_its_last_run_remains():
-    runner = runner_of(
-        lambda _: [Trouble(Kind.STUCK_MOUNT, str(os.spawnlp(os.P_NOWAIT, "sleep", "sleep", "99")), ())]
-    )
-    (pid,) = finish(runner, 0)
-    try:
-        assert finish(runner, SLOW) == [pid, "it: its last run is still blocked"]
-    finally:
-        os.kill(int(pid), signal.SIGKILL)
+    """Until it is reaped, ours outlives SIGKILL like one on a dead mount."""
+    runner = runner_of(lambda _: signal.pause())
+    runner.poll(0)
+    with subprocess.Popen(["true"], process_group=runner.slots[0].child._pid):
+        finish(runner, TIMEOUT)
+        assert finish(runner, SLOW) == ["it: its last run is still blocked"]
