@@ -6,7 +6,7 @@ import json
 from functools import lru_cache
 from typing import Final
 
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.state import VERSION_KEY
 
 PRODUCT_FIELD: Final = "quorate"
@@ -17,11 +17,15 @@ _BUILDS_WITHOUT_FIELD: Final = ("fe753b2355636412", "ad99ab19ad8f989a", "70dd506
 
 
 def proxmox_nodes(cfs: Cfs) -> set[str]:
-    """Return the nodes that are known to run Proxmox VE. Raises CfsError.
+    """Return the nodes that are known to run Proxmox VE; none if pmxcfs cannot tell.
 
-    That includes an offline node, unless the local pmxcfs has started since it left.
+    That includes an offline node, unless the local pmxcfs has started since it left. A node that is
+    missing here may still run Proxmox VE, so a migration asks the node itself.
     """
-    return {node for node, value in cfs.status_of_all(VERSION_KEY).items() if _is_proxmox(value)}
+    try:
+        return {node for node, value in cfs.status_of_all(VERSION_KEY).items() if _is_proxmox(value)}
+    except CfsError:
+        return set()
 
 
 @lru_cache(maxsize=64)

@@ -30,6 +30,7 @@ from quorate.guests.migration.disks import exports_snapshots
 from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.guests.qemu.host import node_support
 from quorate.ha.engine.effects import StartupOrder
+from quorate.ha.engine.services import move_kind
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
 from quorate.ipc.shared import Changes
 from quorate.node.host import Host
@@ -105,7 +106,7 @@ class GuestFacts:
         if recovery and (targets := unrecorded_targets(self._cfs, vmid, guest.node)):
             disks = local_entries(self._config(vmid, guest).current.values, self._storages)
             replicas |= dict.fromkeys(targets, tuple(entry.volume for entry in disks if entry.replicate))
-        if not recovery and guest.kind == "qemu" and (proxmox := proxmox_nodes(self._cfs)):
+        if not recovery and move_kind(sid) == "migrate" and (proxmox := proxmox_nodes(self._cfs)):
             across = (node for node in self._nodes if (node in proxmox) != (guest.node in proxmox))
             holds = dict.fromkeys(across, NO_LIVE_MIGRATION)
         cached = self._blockers.get((sid, recovery))

@@ -117,13 +117,12 @@ def proxmox_blocker(host: Host, vmid: int, target: str) -> str | None:
 
 def known_proxmox_blockers(host: Host, vmid: int, kind: str, target: str) -> list[str]:
     """Return what ``target`` would misread, if it is known to run Proxmox VE. Asks no node or storage."""
-    try:
-        with failing():
-            if target not in proxmox_nodes(host.cfs):
-                return []
-            from quorate.guests.migration.cold import task
+    if target not in proxmox_nodes(host.cfs):
+        return []
+    from quorate.guests.migration.cold import task
 
-            return task.misread_by_proxmox(ConfigStore(host, vmid, kind), host)
+    try:
+        return task.misread_by_proxmox(ConfigStore(host, vmid, kind), host)
     except MigrationError as err:
         return [str(err)]
 
