@@ -119,6 +119,9 @@ class Driver(ABC):
         self.on_change(secrets)
         return {}
 
+    def after_add(self) -> None:  # noqa: B027 - optional
+        """Delete what `on_add` has kept for another attempt: the storage is now in storage.cfg."""
+
     def on_change(self, secrets: Mapping[str, str]) -> None:  # noqa: B027 - optional
         """Store the secrets that were given."""
 

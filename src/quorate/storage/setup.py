@@ -50,6 +50,7 @@ def adding(
             warn_of_missing_tools(host, name, storage)
         yield further
         undo.pop_all()
+    driver.after_add()
 
 
 def warn_of_missing_tools(host: Host, name: str, storage: Storage) -> None:

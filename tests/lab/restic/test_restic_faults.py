@@ -55,6 +55,19 @@ def test_unconfirmed_password_is_a_finding_and_outlives_its_storage(node):
     assert password in sh(node, "pvesm remove new; cat /etc/pve/priv/storage/new.*")
 
 
+def test_add_that_fails_after_creating_the_repository_can_be_repeated(node):
+    add, wrapper = "pvesm add restic again --repository /srv/again", "/root/failing-restic"
+    node.write_file(wrapper, '#!/bin/sh\n/root/restic "$@" && test ! -e /srv/again/config\n')
+    sh(node, f"chmod +x {wrapper}; cp /usr/bin/restic /root; mount --bind {wrapper} /usr/bin/restic")
+    try:
+        sh(node, add, fails=True)
+    finally:
+        sh(node, "umount --lazy /usr/bin/restic")
+    assert "again" not in sh(node, "test -s /srv/again/config && cat /etc/pve/storage.cfg")
+    assert "created a new" not in sh(node, f"{add} --password-saved 1")
+    assert "again" not in sh(node, "pvesm remove again; ls /etc/pve/priv/storage")
+
+
 def test_vanished_repository_is_a_finding_and_is_not_created_again(node):
     vm = Vm(node)
     vm.back_up()

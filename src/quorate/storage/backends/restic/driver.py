@@ -35,6 +35,9 @@ class ResticDriver(Driver):
         setup.connect(self.host, self.name, self.storage, secrets)
         return {"content": "backup", **({"nodes": self.host.node} if self._is_local() else {"shared": "1"})}
 
+    def after_add(self) -> None:
+        setup.drop_pending_password(self.host.cfs, self.name)
+
     def on_change(self, secrets: Mapping[str, str]) -> None:
         setup.replace_secrets(self.host, self.name, self.storage, secrets)
 

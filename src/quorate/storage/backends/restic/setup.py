@@ -35,6 +35,8 @@ _SCHEMES: Final = {
 """The options that only some repositories use."""
 _NO_REPOSITORY: Final = ("Is there a repository", "The specified bucket does not exist")
 """restic 0.17 and later keep retrying a missing bucket, although ``init`` creates it."""
+_PENDING: Final = "pending-password"
+"""A generated password. It outlives a failed add, which may already have created the repository."""
 
 
 def read_state(cfs: Cfs, storage: str) -> RepositoryState:
@@ -72,7 +74,8 @@ def connect(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -
                 "SFTP needs 'ssh-key': a private key without a passphrase that the server accepts"
             )
         known["known-hosts"] = known.get("known-hosts") or _scan_host_keys(host, address)
-    _write_secrets(cfs, name, {"password": "-".join(secrets.token_hex(2) for _ in range(10)), **known})
+    generated = _generate_password(cfs, name)
+    _write_secrets(cfs, name, {"password": generated, **known})
     repository = Repository(host, name, storage)
     try:
         repository.read_catalog()
@@ -81,10 +84,16 @@ def connect(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -
             raise StorageError("the repository already exists: give its password ('--password -')") from err
         if not any(sign in err.messages for sign in _NO_REPOSITORY):
             raise
+        if "password" not in known:
+            _write_secrets(cfs, name, {_PENDING: generated})
         # It refuses to touch a repository that exists
         repository.run(Call("create the repository", ["init"], timeout=QUERY_TIMEOUT))
         host.out.line(f"created a new repository at '{address.text}'")
         repository.read_catalog()
+
+
+def drop_pending_password(cfs: Cfs, name: str) -> None:
+    cfs.remove(secret_path(name, _PENDING))
 
 
 def replace_secrets(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -> None:
@@ -142,6 +151,13 @@ def recovery_sheet(cfs: Cfs, name: str, storage: Storage) -> str:
             ),
         )
     )
+
+
+def _generate_password(cfs: Cfs, name: str) -> str:
+    try:
+        return cfs.read(secret_path(name, _PENDING)).decode()
+    except FileNotFoundError:
+        return "-".join(secrets.token_hex(2) for _ in range(10))
 
 
 def _write_secrets(cfs: Cfs, name: str, values: Mapping[str, str]) -> None:
