@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, expect
 
 from lab import Lab
+from tests.lab.migration.support_proxmox import VERSION
 from tests.lab.web.support_web import Person, browser_in
 
 TASK_MS = 240_000.0
@@ -65,6 +66,7 @@ def test_a_person_creates_a_vm_sees_its_screen_and_moves_it(lab: Lab, browser: B
     admin.picture("34-migration-refused")
     dialog.get_by_role("button", name="Cancel").click()
     remove_the_snapshot(admin)
+    proxmox_target_needs_a_restart(admin, dialog, n2)
     in_the_tree(admin, "100 (web)", "Migrate")
     expect(dialog.get_by_label("Target node")).to_have_value("n2")
     expect(dialog).to_contain_text("local:100/vm-100-disk-0")
@@ -96,6 +98,19 @@ def take_a_snapshot(admin: Person) -> None:
     dialog.get_by_role("button", name="Take", exact=True).click()
     notice_reports_success(admin, "Take snapshot of VM 100")
     expect(page.get_by_role("row", name=re.compile("before"))).to_be_visible()
+
+
+def proxmox_target_needs_a_restart(admin, dialog, target):
+    target.run(["systemctl", "stop", "pvestatd"])
+    target.python(VERSION)
+    in_the_tree(admin, "100 (web)", "Migrate")
+    expect(dialog).to_contain_text("n2 runs Proxmox VE, so the VM can only move stopped or by a restart.")
+    submit = dialog.get_by_role("button", name="Migrate", exact=True)
+    expect(submit).to_be_disabled()
+    dialog.get_by_label("Restart it").check()
+    expect(submit).to_be_enabled()
+    dialog.get_by_role("button", name="Cancel").click()
+    target.run(["systemctl", "start", "pvestatd"])
 
 
 def remove_the_snapshot(admin: Person) -> None:
