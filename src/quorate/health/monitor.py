@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import shlex
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from quorate.base.records import Record
@@ -13,6 +12,7 @@ from quorate.doctor.checks.table import QUICK, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
 from quorate.health.findings import Finding, to_findings
+from quorate.health.guest_troubles import guest_troubles
 from quorate.health.local_facts import collect_facts
 from quorate.health.notifier import Notifier
 from quorate.health.reports import Report, refresh_requests, to_values
@@ -133,7 +133,9 @@ class Monitor:
         nodes = {host.node, *self._proxmox_nodes_to_assess(snapshot)}
         if owners := {vmid: each.node for vmid, each in snapshot.state.guests.items() if each.node in nodes}:
             self._guests = assess(snapshot, owners)
-        self._guest_troubles = [*self._troubles_of_answers(owners, is_quorate=host.cfs.quorate())]
+        self._guest_troubles = [
+            *guest_troubles(self._guests, owners, snapshot.proxmox, is_quorate=host.cfs.quorate())
+        ]
         return []
 
     def _proxmox_nodes_to_assess(self, snapshot: Snapshot) -> set[str]:
@@ -142,20 +144,3 @@ class Monitor:
         if nodes and any(node < self._host.node for node in read_verdict(self._host.settings).current):
             return set()
         return nodes
-
-    def _troubles_of_answers(self, owners: Mapping[int, str], *, is_quorate: bool) -> Iterator[Trouble]:
-        for vmid, (failover, backup) in self._guests.items():
-            subject, node = f"guest/{vmid}", owners[vmid]
-            if failover.code or (failover.state == "unknown" and is_quorate and node == self._host.node):
-                kind = Kind[failover.code] if failover.code else Kind.CHECK_FAILED
-                evidence = f"guest {vmid}, if {node} dies: {failover.text}"
-                commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {node}")
-                yield Trouble(kind, evidence, commands, subject)
-            if backup.code:
-                storage, is_volume, _ = str(backup.details.get("volid")).partition(":backup/")
-                again = f"vzdump {vmid} --storage {storage if is_volume else 'STORAGE'}"
-                commands = (f"{node}# pvenode task list --typefilter vzdump", f"{node}# {again}")
-                if backup.code.startswith("RESTORE_TEST_"):
-                    again = f"pvesm test-restore {shlex.quote(str(backup.details.get('volid')))}"
-                    commands = ("pvenode task list --typefilter restoretest", again)
-                yield Trouble(Kind[backup.code], f"guest {vmid}: {backup.text}", commands, subject)

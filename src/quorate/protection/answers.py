@@ -26,6 +26,8 @@ class Answer:
     code: str | None = None
     """Of the health finding that it causes."""
     details: Mapping[str, object] = field(default_factory=dict)
+    is_checkable: bool = True
+    """False if it is unknown because only Proxmox VE could tell, and not because a check failed."""
 
     def to_api(self) -> dict[str, Any]:
         known = {key: value for key, value in self.details.items() if value is not None}
@@ -62,6 +64,10 @@ def unknown(reason: str) -> Answer:
     return Answer("unknown", f"unknown, because {reason}")
 
 
+def not_checkable(text: str) -> Answer:
+    return Answer("unknown", text, is_checkable=False)
+
+
 def stays_down(reason: str) -> Answer:
     return Answer("error", f"stays down, because {reason}", "GUEST_UNPROTECTED")
 
@@ -93,7 +99,7 @@ def restarts(target: str, seconds: int, replica: ReplicaUse | None, doubts: Sequ
 def restarts_unverified(target: str, doubts: Sequence[str]) -> Answer:
     """Describe a recovery from a replica that Proxmox VE keeps."""
     text = "; ".join([f"restarts on {target} from a replica of unknown age: see 'pvesr status'", *doubts])
-    return Answer("warning", text, "FAILOVER_DEGRADED") if doubts else Answer("unknown", text)
+    return Answer("warning", text, "FAILOVER_DEGRADED") if doubts else not_checkable(text)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -96,7 +96,9 @@ class Failovers:
             each.is_attached for each in local_entries(snapshot.config(vmid), snapshot.state.storages)
         ):
             if target in snapshot.proxmox and not doubts:
-                return answers.unknown(f"HA would choose {target}, which runs Proxmox VE and is not checked")
+                return answers.not_checkable(
+                    f"unknown, because HA would choose {target}, which runs Proxmox VE and is not checked"
+                )
             return answers.restarts(target, seconds, None, doubts)
         replica = self._replica(vmid, forecast.node, target)
         if replica is None:

@@ -1,0 +1,30 @@
+"""Which answers about a guest's failover are reported."""
+
+import pytest
+
+from quorate.doctor.problems import Kind
+from quorate.health.guest_troubles import guest_troubles
+from quorate.protection import answers
+from quorate.protection.assessment import Assessment
+
+
+def troubles(failover, node, is_quorate=True):
+    guests = {100: Assessment(failover, answers.not_asked("no backup job"))}
+    return list(guest_troubles(guests, {100: node}, {"pve"}, is_quorate=is_quorate))
+
+
+@pytest.mark.parametrize("node", ["n1", "pve"])
+def test_failed_forecast_is_reported_while_there_is_quorum(node):
+    failed = answers.unknown("HA's forecast failed")
+    assert [each.kind for each in troubles(failed, node)] == [Kind.CHECK_FAILED]
+    assert troubles(failed, node, is_quorate=False) == []
+
+
+def test_replica_that_only_proxmox_can_check_is_not_a_failed_check():
+    assert troubles(answers.restarts_unverified("pve2", []), "pve") == []
+
+
+@pytest.mark.parametrize(("node", "is_suggested"), [("n1", True), ("pve", False)])
+def test_protect_is_suggested_only_where_it_works(node, is_suggested):
+    (trouble,) = troubles(answers.stays_down("no node can take it"), node)
+    assert ("ha-manager protect 100 --dry-run" in trouble.commands) == is_suggested
