@@ -62,7 +62,7 @@ def test_muted_nodes_do_not_hide_a_lost_failover_or_a_backup_job_that_cannot_run
     sh(n1, "pvesr disable 100-0")
     found = wait_findings(n1, "GUEST_UNPROTECTED guest/100", "BACKUP_JOB_INVALID guest/100")
     assert "if n2 dies: stays down" in found["GUEST_UNPROTECTED guest/100"]["evidence"]
-    assert found["GUEST_UNPROTECTED guest/100"]["commands"] == ["ha-manager what-if n2"]
+    assert found["GUEST_UNPROTECTED guest/100"]["commands"] == ["n1# ha-manager what-if n2"]
     assert "cannot use the restic storage" in found["BACKUP_JOB_INVALID guest/100"]["evidence"]
     sh(n1, "pvesr enable 100-0; rm /etc/pve/jobs.cfg")
 
