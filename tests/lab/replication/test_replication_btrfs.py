@@ -17,6 +17,18 @@ from tests.lab.replication.support_replication import (
 
 pytestmark = pytest.mark.timeout(1800)
 
+PURGE_DURING_A_RUN = """
+lock=/run/lock/pve-manager/pve-migrate-{vmid}
+exec 9> $lock; flock 9
+qm destroy {vmid} --purge 9>&- &
+until find /proc/[0-9]*/fd -lname $lock -perm -600 2> /dev/null | grep -q .; do
+    kill -0 $!; sleep 0.2
+done
+pvesm list {storage} | grep vm-{vmid}-disk-0
+flock -u 9; wait $!
+"""
+"""Holds a run's lock until the destroy waits for it. The run's disk must still exist then."""
+
 
 @pytest.fixture(scope="module")
 def nodes(laboratories):
@@ -139,7 +151,8 @@ def test_purging_a_guest_deletes_its_replica(nodes, vmid, storage):
     sh(n2, f"pvesm alloc {storage} {vmid} vm-{vmid}-disk-7.raw 1M")
     sh(n1, f"qm destroy {vmid} --purge", fails=True)
     assert len(volumes_of(n2, vmid, storage)) == 2
-    assert "WARN" not in sh(n1, f"qm set {vmid} --protection 0; qm destroy {vmid} --purge")
+    sh(n1, f"qm set {vmid} --protection 0")
+    assert "WARN" not in sh(n1, PURGE_DURING_A_RUN.format(vmid=vmid, storage=storage))
     assert volumes_of(n2, vmid, storage) == [f"{storage}:{vmid}/vm-{vmid}-disk-7.raw"]
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from typing import Final
 
 from quorate.config.replication import Job
@@ -22,12 +22,15 @@ RUN_TIMEOUT: Final = 60.0
 """Seconds to wait for a running job. One that waits for the config lock gives way."""
 
 
-def purge_replicas(host: Host, vmid: int) -> None:
-    """Call once the guest's own volumes are gone. A replica that cannot be deleted is a warning."""
+def purge_replicas(host: Host, vmid: int, *, has_lock: bool = False) -> None:
+    """Call once the guest's own volumes are gone. A replica that cannot be deleted is a warning.
+
+    ``has_lock``: the caller already keeps the jobs from running.
+    """
     try:
         if not jobs_of(host.cfs, vmid):
             return
-        with guest_lock(host, vmid, RUN_TIMEOUT):
+        with nullcontext() if has_lock else guest_lock(host, vmid, RUN_TIMEOUT):
             for job in repair_direction(host, vmid):
                 _purge(host, job)
     except FAILURES as err:

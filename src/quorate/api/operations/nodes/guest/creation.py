@@ -109,6 +109,8 @@ def destroy_in_task(
     ctx: Context, guest: Guest, *, purge: bool, unreferenced: bool, force: bool, skiplock: bool = False
 ) -> None:
     """Destroy a stopped guest with the caller's access to storages. ``purge``: also its jobs and replicas."""
+    from quorate.guests.core.replicas.snapshots.guest_snapshots import between_runs  # slow to import
+
     host, vmid = guest.config.host, guest.vmid
 
     def forget() -> None:
@@ -116,14 +118,15 @@ def destroy_in_task(
             from quorate.guests.core import references  # both are slow to import
             from quorate.guests.workflows.replica_purge import purge_replicas
 
-            purge_replicas(host, vmid)
+            purge_replicas(host, vmid, has_lock=True)
             references.purge(host, vmid, guest.config.label)
         forget_guest(ctx, str(vmid))
 
     may_use = partial(may_allocate_space, ctx)
-    destroy_guest(
-        guest, skiplock=skiplock, unreferenced=unreferenced, force=force, forget=forget, may_use=may_use
-    )
+    with between_runs(guest.config):
+        destroy_guest(
+            guest, skiplock=skiplock, unreferenced=unreferenced, force=force, forget=forget, may_use=may_use
+        )
 
 
 def forget_guest(ctx: Context, vmid: str) -> None:
