@@ -224,3 +224,26 @@ def test_guest_returns_to_its_former_disks(nodes, vmid, storage):
 
 def volumes_of(node, vmid, storage):
     return [word for word in sh(node, f"pvesm list {storage} --vmid {vmid}").split() if f":{vmid}/" in word]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(140, "btrfs"), (141, "local")])
+def test_disk_that_is_replaced_during_a_run_is_not_recorded_as_replicated(nodes, vmid, storage):
+    n1, n2 = nodes
+    first, second = (f"{storage}:{vmid}/vm-{vmid}-disk-{number}.raw" for number in (0, 1))
+    run, record = f"pvesr run --id {vmid}-0", f"cat /etc/pve/nodes/n2/replicas/{vmid}"
+    sh(n1, f"qm create {vmid} --scsi0 {storage}:0.01 --scsi1 {storage}:0.03")
+    sh(n1, f"pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+    wait_for_replica(n1, vmid, n2)
+    n1.systemctl("stop", "pvescheduler")
+    try:
+        sh(n1, f"dd if=/dev/urandom of=$(pvesm path {second}) bs=1M count=25 conv=notrunc,fsync")
+        script = f"""pvesr update {vmid}-0 --rate 1; {run} --verbose > /root/{vmid}.log &
+            until grep -sE "(sync|comparing) '{second}'" /root/{vmid}.log; do kill -0 $!; sleep 0.2; done
+            qm disk unlink {vmid} --idlist scsi0 --force 1; qm set {vmid} --scsi0 {storage}:0.01; wait $!"""
+        assert "during the run" in sh(n1, script, fails=True)
+        assert first in sh(n1, f"qm config {vmid}")
+        assert first not in sh(n1, record)
+        assert first in sh(n1, f"{run} > /dev/null; {record}")
+    finally:
+        n1.systemctl("start", "pvescheduler")

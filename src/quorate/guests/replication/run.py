@@ -27,12 +27,19 @@ from quorate.guests.core.replicas.method import (
     Run,
 )
 from quorate.guests.core.replicas.plan import JobState
-from quorate.guests.core.replicas.records import Replica, forget_replica, read_replica, record_replica
+from quorate.guests.core.replicas.records import (
+    Replica,
+    forget_replica,
+    read_replica,
+    record_replica,
+    withdraw_volumes,
+)
 from quorate.guests.core.replicas.recovery import recover_replica
 from quorate.guests.core.replicas.risk import is_online
 from quorate.guests.core.replicas.snapshots.marker import marker_path
 from quorate.guests.core.replicas.snapshots.target import after_direct_writes
 from quorate.guests.core.replicas.state import States, forget_job, update_state
+from quorate.guests.core.replicas.volume_changes import forget_released, released_names
 from quorate.guests.core.replicas.volumes import Selection, select_volumes
 from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.replication.job_log import JobLog, log_path
@@ -182,6 +189,7 @@ class Runner:
         is_backup = guest.config.read().current.values.get("lock") == "backup"  # runs QEMU for a stopped VM
         if not is_backup and read_marks(host.cfs, guest.vmid, STOPS) and guest.is_running():
             clear_marks(host.cfs, guest.vmid, keep=Mark.ROLLBACK)  # it was started by an older version
+        forget_released(host, guest.vmid)
         selection = self._select(host)
         if not selection.volumes:
             raise ReplicationError("No replicatable volumes found")
@@ -236,9 +244,7 @@ class Runner:
         )
         if guest.config.owner() != host.node:
             raise BusyError(f"guest '{job.guest}' is not on local node")
-        record_replica(
-            host.cfs, job.guest, Replica(node=job.target, job=job.id, time=started, volumes=run.volumes)
-        )
+        _record(host, run)
 
     def _remove(self, host: Host, job: Job, state: JobState) -> None:
         host.out.line(f"start job removal - mode '{job.remove_job}'")
@@ -281,6 +287,18 @@ class Runner:
         if self._bitmaps is None:
             self._bitmaps = self._guest.journaled_method()
         return self._bitmaps
+
+
+def _record(host: Host, run: Run) -> None:
+    """Record the replica without the volumes that were deleted meanwhile: new disks may have their names."""
+    released = released_names(host, run.vmid)
+    volumes = tuple(volume for volume in run.volumes if volume not in released)
+    record_replica(
+        host.cfs, run.vmid, Replica(node=run.peer.node, job=run.job, time=run.started, volumes=volumes)
+    )
+    if deleted := released_names(host, run.vmid) & {*run.volumes}:  # also while the record was written
+        withdraw_volumes(host.cfs, run.vmid, deleted)
+        raise BusyError(f"volume '{min(deleted)}' was deleted during the run: try again")
 
 
 def run_locked(

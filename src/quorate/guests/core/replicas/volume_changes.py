@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 
 from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
@@ -12,7 +13,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.entries import exclusion_warning
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.jobs import jobs_of
-from quorate.guests.core.replicas.records import replicas_of, withdraw_volumes
+from quorate.guests.core.replicas.records import withdraw_volumes
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.storages import Storages
@@ -71,9 +72,37 @@ def release_volume_name(host: Host, volid: str) -> None:
     if (vmid := guest_of(volid)) is None:
         return
     try:
-        if replicas_of(host.cfs, vmid):
+        if jobs_of(host.cfs, vmid):
             guest = host.cfs.guests_fresh().get(vmid)
             is_local = guest is not None and guest.node == host.node
-            withdraw_volumes(host.cfs, vmid, [volid], None if is_local else host.node)
-    except CfsError as err:
+            try:
+                if is_local:
+                    _note_released(host, vmid, volid)
+            finally:
+                withdraw_volumes(host.cfs, vmid, [volid], None if is_local else host.node)
+    except (CfsError, OSError) as err:
         host.out.warning(f"the replicas of guest {vmid} list '{volid}' until their next run: {err}")
+
+
+def released_names(host: Host, vmid: int) -> set[str]:
+    """Return the volumes released since `forget_released`. A run must not record them. Raises OSError."""
+    try:
+        return set(_released_path(host, vmid).read_text().splitlines())
+    except FileNotFoundError:
+        return set()
+
+
+def forget_released(host: Host, vmid: int) -> None:
+    """Call before a run selects its volumes. Raises OSError."""
+    _released_path(host, vmid).unlink(missing_ok=True)
+
+
+def _note_released(host: Host, vmid: int, volid: str) -> None:
+    path = _released_path(host, vmid)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as file:
+        file.write(f"{volid}\n")
+
+
+def _released_path(host: Host, vmid: int) -> Path:
+    return host.settings.at(f"/run/pve-released-volumes/{vmid}")
