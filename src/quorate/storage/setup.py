@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 from quorate.base.packages import install_advice
+from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.table import DRIVERS, load_driver
@@ -50,7 +51,10 @@ def adding(
             warn_of_missing_tools(host, name, storage)
         yield further
         undo.pop_all()
-    driver.after_add()
+    try:
+        driver.after_add()
+    except CfsError as err:
+        warn_caller(f"storage '{name}' is added, but a temporary file remains: {err}", host.out.warning)
 
 
 def warn_of_missing_tools(host: Host, name: str, storage: Storage) -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage, parse_storages
 from quorate.config.storage_changes import StorageChangeError, change_storage
 from quorate.doctor.storages import read_storages
@@ -34,6 +35,16 @@ def test_btrfs_storage_on_another_file_system_is_added_with_a_warning(host, caps
     monkeypatch.setattr("quorate.storage.backends.btrfs.subvolumes.is_btrfs", lambda path: False)
     with adding(host, "new", Storage("btrfs", "images", options={"path": "/mnt/new"}), {}):
         assert "is not a btrfs file system" in "".join(capsys.readouterr())
+
+
+def test_failed_cleanup_does_not_fail_an_add_that_succeeded(host, capsys, monkeypatch):
+    def fail(_driver):
+        raise CfsError("unable to remove 'pending' - Permission denied")
+
+    monkeypatch.setattr("quorate.storage.driver.Driver.after_add", fail)
+    with adding(host, "new", Storage("dir", "images", options={"path": "/mnt/new"}), {}):
+        pass
+    assert "is added, but a temporary file remains: unable to remove" in "".join(capsys.readouterr())
 
 
 def test_incomplete_section_is_named_by_commands_and_doctor(world, host):
