@@ -74,6 +74,15 @@ def test_container_replica_is_one_moment_of_all_volumes_with_all_metadata(ct):
     assert ("shared" in sh(ct.node, f"filefrag -v {ct.cuts(ct.node)[0]}")) == (ct.kind == "reflinks")
 
 
+@on("plain")
+def test_forced_destroy_that_a_run_blocks_leaves_the_container_running(ct):
+    ct.run()
+    during_a_run = f"flock --close /run/lock/pve-manager/pve-migrate-{ct.vmid}"
+    refusal = sh(ct.node, f"{during_a_run} pct destroy {ct.vmid} --force 1 --purge 1", fails=True)
+    assert "is being migrated or replicated" in refusal
+    assert "running" in sh(ct.node, f"pct status {ct.vmid}")
+
+
 def test_container_fails_over_and_migrates_back(ct):
     ct.sh("echo replicated > /data/file")
     ct.run()

@@ -106,9 +106,19 @@ def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha
 
 
 def destroy_in_task(
-    ctx: Context, guest: Guest, *, purge: bool, unreferenced: bool, force: bool, skiplock: bool = False
+    ctx: Context,
+    guest: Guest,
+    *,
+    purge: bool,
+    unreferenced: bool,
+    force: bool,
+    skiplock: bool = False,
+    stop: Callable[[], None] = lambda: None,
 ) -> None:
-    """Destroy a stopped guest with the caller's access to storages. ``purge``: also its jobs and replicas."""
+    """Destroy a stopped guest with the caller's access to storages. ``purge``: also its jobs and replicas.
+
+    ``stop`` is called after the wait for a replication run, so that a timeout leaves the guest running.
+    """
     from quorate.guests.core.replicas.snapshots.guest_snapshots import between_runs  # slow to import
 
     host, vmid = guest.config.host, guest.vmid
@@ -124,6 +134,7 @@ def destroy_in_task(
 
     may_use = partial(may_allocate_space, ctx)
     with between_runs(guest.config):
+        stop()
         destroy_guest(
             guest, skiplock=skiplock, unreferenced=unreferenced, force=force, forget=forget, may_use=may_use
         )

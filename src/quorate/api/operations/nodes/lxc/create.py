@@ -131,12 +131,17 @@ def _destroy(
 
     def work(host: Host, number: int) -> None:
         guest = TYPES["lxc"](host, number)
-        if force and is_running(host.settings, number):
-            host.out.line(f"stopping CT {vmid}")
-            if purge:  # or HA would start it again
-                references.unmanage(host, number)
-            guest.stop(timeout=None, skiplock=False, owner=None)
-        destroy_in_task(ctx, guest, purge=purge, unreferenced=destroy_unreferenced_disks, force=force)
+
+        def stop() -> None:
+            if force and is_running(host.settings, number):
+                host.out.line(f"stopping CT {vmid}")
+                if purge:  # or HA would start it again
+                    references.unmanage(host, number)
+                guest.stop(timeout=None, skiplock=False, owner=None)
+
+        destroy_in_task(
+            ctx, guest, purge=purge, unreferenced=destroy_unreferenced_disks, force=force, stop=stop
+        )
 
     return run_task(ctx, "vzdestroy", vmid, work)
 
