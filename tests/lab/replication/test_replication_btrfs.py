@@ -247,3 +247,26 @@ def test_disk_that_is_replaced_during_a_run_is_not_recorded_as_replicated(nodes,
         assert first in sh(n1, f"{run} > /dev/null; {record}")
     finally:
         n1.systemctl("start", "pvescheduler")
+
+
+@pytest.mark.long
+def test_replica_volume_that_is_freed_during_a_run_is_not_recorded(nodes):
+    n1, n2 = nodes
+    first, second = (f"btrfs:142/vm-142-disk-{number}.raw" for number in (0, 1))
+    run, record = "pvesr run --id 142-0", "cat /etc/pve/nodes/n2/replicas/142"
+    sh(n1, "qm create 142 --scsi0 btrfs:0.01 --scsi1 btrfs:0.03")
+    sh(n1, "pvesr create-local-job 142-0 n2 --schedule yearly")
+    wait_for_replica(n1, 142, n2)
+    n1.systemctl("stop", "pvescheduler")
+    try:
+        sh(n1, f"dd if=/dev/urandom of=$(pvesm path {second}) bs=1M count=25 conv=notrunc,fsync")
+        script = f"""pvesr update 142-0 --rate 1; {run} --verbose > /root/142.log &
+            until grep -s "sync '{second}'" /root/142.log; do kill -0 $!; sleep 0.2; done
+            pvesh delete /nodes/n2/storage/btrfs/content/{first}; wait $!"""
+        assert "during the run" in sh(n1, script, fails=True)
+        assert volumes_of(n2, 142, "btrfs") == [second]
+        assert first not in sh(n1, record)
+        assert first in sh(n1, f"{run} > /dev/null; {record}")
+        assert first in volumes_of(n2, 142, "btrfs")
+    finally:
+        n1.systemctl("start", "pvescheduler")

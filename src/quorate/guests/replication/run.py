@@ -189,7 +189,7 @@ class Runner:
         is_backup = guest.config.read().current.values.get("lock") == "backup"  # runs QEMU for a stopped VM
         if not is_backup and read_marks(host.cfs, guest.vmid, STOPS) and guest.is_running():
             clear_marks(host.cfs, guest.vmid, keep=Mark.ROLLBACK)  # it was started by an older version
-        forget_released(host, guest.vmid)
+        forget_released(host, guest.vmid, job.target)
         selection = self._select(host)
         if not selection.volumes:
             raise ReplicationError("No replicatable volumes found")
@@ -257,6 +257,7 @@ class Runner:
         forget_replica(host.cfs, job.guest, job.target)
         forget_left(host.cfs, job.guest, job.target)
         self.remove_data(host, job.id, state.method, peer)
+        forget_released(host, job.guest, job.target)
         with editing(host) as file:
             current = find_job(host.cfs, job.id)
             if current is not None and current.remove_job:
@@ -290,14 +291,15 @@ class Runner:
 
 
 def _record(host: Host, run: Run) -> None:
-    """Record the replica without the volumes that were deleted meanwhile: new disks may have their names."""
-    released = released_names(host, run.vmid)
+    """Record the replica without the volumes that were deleted meanwhile, on either node."""
+    released = released_names(host, run.vmid) | released_names(host, run.vmid, run.peer.node)
     volumes = tuple(volume for volume in run.volumes if volume not in released)
     record_replica(
         host.cfs, run.vmid, Replica(node=run.peer.node, job=run.job, time=run.started, volumes=volumes)
     )
-    if deleted := released_names(host, run.vmid) & {*run.volumes}:  # also while the record was written
-        withdraw_volumes(host.cfs, run.vmid, deleted)
+    released |= released_names(host, run.vmid) | released_names(host, run.vmid, run.peer.node)
+    if deleted := released & {*run.volumes}:  # also while the record was written
+        withdraw_volumes(host.cfs, run.vmid, deleted, run.peer.node)
         raise BusyError(f"volume '{min(deleted)}' was deleted during the run: try again")
 
 

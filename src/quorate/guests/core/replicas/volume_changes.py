@@ -72,37 +72,42 @@ def release_volume_name(host: Host, volid: str) -> None:
     if (vmid := guest_of(volid)) is None:
         return
     try:
-        if jobs_of(host.cfs, vmid):
+        if jobs := jobs_of(host.cfs, vmid):
             guest = host.cfs.guests_fresh().get(vmid)
             is_local = guest is not None and guest.node == host.node
             try:
                 if is_local:
-                    _note_released(host, vmid, volid)
+                    _append(_released_path(host, vmid), volid)
+                elif any(job.target == host.node for job in jobs):
+                    _append(_released_path(host, vmid, host.node), volid)
             finally:
                 withdraw_volumes(host.cfs, vmid, [volid], None if is_local else host.node)
     except (CfsError, OSError) as err:
         host.out.warning(f"the replicas of guest {vmid} list '{volid}' until their next run: {err}")
 
 
-def released_names(host: Host, vmid: int) -> set[str]:
-    """Return the volumes released since `forget_released`. A run must not record them. Raises OSError."""
+def released_names(host: Host, vmid: int, target: str | None = None) -> set[str]:
+    """Return the volumes released here, or on ``target``, since `forget_released`. Raises OSError."""
     try:
-        return set(_released_path(host, vmid).read_text().splitlines())
+        return set(_released_path(host, vmid, target).read_text().splitlines())
     except FileNotFoundError:
         return set()
 
 
-def forget_released(host: Host, vmid: int) -> None:
+def forget_released(host: Host, vmid: int, target: str) -> None:
     """Call before a run selects its volumes. Raises OSError."""
-    _released_path(host, vmid).unlink(missing_ok=True)
+    for side in (None, target):
+        _released_path(host, vmid, side).unlink(missing_ok=True)
 
 
-def _note_released(host: Host, vmid: int, volid: str) -> None:
-    path = _released_path(host, vmid)
+def _append(path: Path, volid: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
         file.write(f"{volid}\n")
 
 
-def _released_path(host: Host, vmid: int) -> Path:
-    return host.settings.at(f"/run/pve-released-volumes/{vmid}")
+def _released_path(host: Host, vmid: int, target: str | None = None) -> Path:
+    """A target's list is in /etc/pve, because the guest's node must read it."""
+    if target is None:
+        return host.settings.at(f"/run/pve-released-volumes/{vmid}")
+    return host.cfs.root / f"nodes/{target}/released-volumes/{vmid}"
