@@ -9,9 +9,10 @@ from quorate.doctor.checks.replication import check_lost_writes, check_replicati
 from quorate.doctor.problems import Kind
 from quorate.guests.core.replicas.marks import Mark, mark_change
 from quorate.guests.core.replicas.recent_losses import recent_losses, record_loss
-from quorate.guests.core.replicas.records import Replica, record_replica
+from quorate.guests.core.replicas.records import Replica, forget_replica, record_replica, withdraw_volumes
 from quorate.guests.core.replicas.risk import assess
 from quorate.guests.core.replicas.starting import before_start
+from quorate.guests.core.replicas.state import States
 from quorate.guests.workflows.ha_recovery import take_over
 from quorate.guests.workflows.registry import load_guest
 from quorate.guests.workflows.replica_purge import purge_replicas
@@ -306,3 +307,22 @@ def test_lost_writes_are_listed_for_those_who_may_see_their_guest(cluster):
         path.write_bytes(bytes(4096))
     volume = {"volid": "local:100/vm-100-lost-7-disk-0.raw", "guest": 100, "time": 7, "size": 4096}
     assert cluster.api("GET", "/nodes/n1/lost-writes", "eve@pve") == {"volumes": [volume], "unchecked": []}
+
+
+def test_job_runs_once_when_its_replica_has_lost_a_volume(replicated):
+    withdraw_volumes(replicated.host.cfs, 100, ["thin:vm-100-disk-0"])
+    assert (len(replicated.round(10)), replicated.round(60)) == (1, [])
+
+
+def test_job_without_a_replica_waits_for_its_target_and_backs_off_after_a_failure(replicated):
+    forget_replica(replicated.host.cfs, 100, "n2")
+    replicated.set_members(n1=1, n2=0)
+    assert replicated.round(60) == []
+    replicated.set_members(n1=1, n2=1)
+    replicated.error = "no space left"
+    assert (len(replicated.round()), replicated.round(60)) == (1, [])
+
+
+def test_purge_leaves_no_state_for_the_next_guest_with_that_id(replicated):
+    purge_replicas(replicated.host, 100)
+    assert States(replicated.host.settings).guests == {}

@@ -239,7 +239,12 @@ class Runner:
             host.settings,
             job,
             lambda old: replace(
-                old, last_sync=started, storeid_list=storages, sent=sent, last_compare=compared
+                old,
+                last_sync=started,
+                storeid_list=storages,
+                sent=sent,
+                last_compare=compared,
+                volume_count=len(run.volumes),
             ),
         )
         if guest.config.owner() != host.node:

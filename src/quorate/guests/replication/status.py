@@ -12,6 +12,7 @@ from quorate.guests.core.replicas.entries import layout_of
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.guests.core.replicas.marks import last_change
 from quorate.guests.core.replicas.plan import JobState
+from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.state import States
 from quorate.node.host import Host
 
@@ -36,13 +37,17 @@ def read_status(host: Host) -> list[JobStatus]:
     statuses = []
     for stored, job in zip(jobs, plan.after_move(jobs, host.node), strict=True):
         state = states.of(job) if stored.source in (None, host.node) else JobState()
+        is_online = job.target in members and members[job.target].online
         due = plan.next_sync(
             job,
             state,
-            target_online=job.target in members and members[job.target].online,
+            target_online=is_online,
             changed=last_change(host.cfs, job.guest),
             layout=read_layout(host, job.guest),
         )
+        if is_online:
+            replica = read_replica(host.cfs, job)
+            due = plan.with_repair(due, state, len(replica.volumes) if replica else 0)
         problem = "unable to sync to local node" if job.target == host.node else plan.schedule_problem(job)
         if problem is not None and not job.remove_job:
             state, due = replace(state, error=problem), plan.NEVER

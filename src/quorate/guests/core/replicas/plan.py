@@ -18,6 +18,8 @@ FAST_RETRY_DELAYS: Final = (5, 10, 20, 40, 60)
 FREQUENT_INTERVAL: Final = 900
 """A job with a shorter interval keeps its schedule after failures: backing off would multiply its loss."""
 REMOVAL_RETRY_DELAY: Final = 60
+REPAIR_DELAY: Final = 10
+"""The minimum seconds from the last run to one that completes the replica."""
 BLOCKED_SHOWN: Final = 60
 BLOCKED_FAILS: Final = 600
 """Seconds after which a lock shows in the job's state, and counts as a failure."""
@@ -56,6 +58,8 @@ class JobState:
     """The ``fail_count`` when the target was last found offline."""
     freeze: float | None = None
     """Seconds for which the last run froze the container; 0 if it was stopped, None for a VM."""
+    volume_count: int | None = None
+    """How many volumes the last successful run copied."""
 
 
 def next_sync(
@@ -90,6 +94,14 @@ def next_sync(
     if not state.last_try and not 0 < due <= 366 * DAY:  # a schedule with a year has no event in 1970
         return AT_ONCE
     return min(due or changed + 1, changed + 1) if is_behind else due
+
+
+def with_repair(due: int, state: JobState, recorded: int) -> int:
+    """Bring ``due`` forward if the replica, with its ``recorded`` volumes, has lost any since a good run."""
+    if state.fail_count or state.pid or not state.last_sync or recorded >= (state.volume_count or 1):
+        return due
+    repair = state.last_try + REPAIR_DELAY
+    return min(due or repair, repair)
 
 
 def _next_retry(job: Job, state: JobState) -> int:
