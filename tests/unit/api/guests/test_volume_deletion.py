@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.api.operations.nodes.storage import volumes as storage_volumes
+from quorate.backup.status import read_status, record_success
 from quorate.cfs.client import Cfs, Guest
 from quorate.compat.guest_workflows import destroy_container, destroy_vm
 from quorate.doctor.checks.orphans import check_orphans
@@ -241,3 +242,13 @@ def test_container_stays_while_its_storage_does_not_respond(api, host, container
 
 def fail(*_):
     raise StorageError("no monitor responded")
+
+
+def test_last_backup_does_not_count_for_another_disk_in_the_same_slot(api, host):
+    record_success(host.cfs, 100, 1, "nas:backup/x", "n1", ["scsi0", "scsi1"])
+    api("PUT", f"{ONE}/config", scsi0=f"{DISK},ssd=1")
+    assert read_status(host.cfs, 100).disks == ["scsi0", "scsi1"]
+    api("PUT", f"{ONE}/config", scsi1="disks:0.001")
+    assert read_status(host.cfs, 100).disks == ["scsi0"]
+    api("PUT", f"{ONE}/config", scsi0="disks:0.001")
+    assert read_status(host.cfs, 100).disks == []

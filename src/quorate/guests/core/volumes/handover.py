@@ -16,6 +16,7 @@ from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.volume_changes import release_volume_name
 from quorate.guests.core.snapshots import free_unused_key
+from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.guests.core.volumes.deletion import check_unshared
 from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.storages import Storages
@@ -47,6 +48,7 @@ class Handover:
     def run(self) -> None:
         with raising(GuestError, StorageError):
             check_unshared(self.source.host, self.source.vmid, self.old, "rename")
+        mark_unsaved(self.target.host.cfs, self.target.vmid, {}, {self.target_key: self.new})
         with watched(self._recover, handled=(), log=self.source.host.out.line):
             target, source = GuestFile(self.target_before), GuestFile(self.source_after)
             conf = target.current.values

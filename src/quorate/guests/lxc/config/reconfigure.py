@@ -10,6 +10,7 @@ from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.volume_changes import check_new_volumes
+from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.guests.lxc.config import changes
 from quorate.guests.lxc.config.idmap import id_map
 from quorate.guests.lxc.config.options import NICS, ROOTFS, UNUSED, VOLUMES, MountPoint, section_values
@@ -102,6 +103,7 @@ def _prepared(
         host, vmid, new_volumes, undo, known=known, owner=id_map(file.current).root
     )
     check_new_volumes(host, vmid, "lxc", {key: values[key] for key in new_volumes})
+    mark_unsaved(host.cfs, vmid, current, values)
     if ROOTFS in new_volumes and MountPoint.parse(ROOTFS, new_volumes[ROOTFS]).new is not None:
         host.out.warning(
             f"the new '{ROOTFS}' is empty, and the old one becomes an unused volume. To keep the files, set"

@@ -17,6 +17,7 @@ from quorate.guests.core.config.sizes import parse_size, size_text
 from quorate.guests.core.config.store import CHANGED_MEANWHILE as CHANGED_MEANWHILE
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.volume_changes import check_new_volumes
+from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.cloudinit.cloud_init import KEYS as CLOUD_INIT
 from quorate.guests.qemu.config.changes import (
@@ -103,6 +104,7 @@ def change(
             known = [volid for _, volid in volumes(file.current.values)]
             values = with_volumes(host, vmid, values, made, known=known)
             check_new_volumes(host, vmid, "qemu", {key: values[key] for key in values if key in DRIVES})
+            mark_unsaved(host.cfs, vmid, file.current.values, values)
             before = waiting(file)
             put_pending(file, values, wanted.delete, wanted.revert)
             if not FAST.issuperset((*values, *wanted.delete, *wanted.revert)):
