@@ -2,6 +2,7 @@
 
 import os
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -14,6 +15,7 @@ from quorate.backup.restore_test import records
 from quorate.base.errors import QuorateError
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
+from quorate.cfs.client import Cfs, Member
 from quorate.cfs.state import ClusterState, State
 from quorate.doctor.checks.archives import check_archives
 from quorate.doctor.checks.backup import check_backups
@@ -77,6 +79,18 @@ def test_doctor_reports_a_job_whose_node_was_removed(world):
     assert findings(host_of(world)) == [
         ("BACKUP_JOB_INVALID", "job 'a' never runs: its node 'gone' is not in the cluster")
     ]
+
+
+def test_doctor_reports_a_guest_that_has_left_the_node_of_its_only_job(world, monkeypatch):
+    members = replace(host_of(world).cfs.members(), nodes={f"n{i}": Member(i, True, None) for i in (1, 2)})
+    monkeypatch.setattr(Cfs, "members", lambda _: members)
+    jobs = world.mount / "jobs.cfg"
+    jobs.write_text("vzdump: a\n\tschedule daily\n\tvmid 100\n\tnode n2\n")
+    assert findings(host_of(world)) == [
+        ("BACKUP_JOB_INVALID", "job 'a' names guest 100, which is on n1, but runs only on n2")
+    ]
+    jobs.write_text(f"{jobs.read_text()}\nvzdump: b\n\tschedule daily\n\tvmid 100\n\tstorage nas\n")
+    assert findings(host_of(world)) == []
 
 
 def test_doctor_reports_a_backup_lock_only_without_a_running_backup(world, monkeypatch):

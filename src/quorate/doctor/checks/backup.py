@@ -60,14 +60,16 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
     units, nodes = set(), {node.lower() for node in (host.node, *host.cfs.members().nodes)}
     for name, job in jobs.items():
         node = job.values.get("node", host.node)
+        unbind = (f"pvesh set /cluster/backup/{name} --delete node",)
         if node.lower() not in nodes:
             evidence = f"job '{name}' never runs: its node '{node}' is not in the cluster"
-            yield Trouble(
-                Kind.BACKUP_JOB_INVALID,
-                evidence,
-                (f"pvesh set /cluster/backup/{name} --delete node",),
-                f"job/{name}",
-            )
+            yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, unbind, f"job/{name}")
+        elif node.lower() != host.node.lower():
+            for vmid in sorted({guest.vmid for guest in guests if not guest.jobs} & {*job.selection.vmids}):
+                evidence = (
+                    f"job '{name}' names guest {vmid}, which is on {host.node}, but runs only on {node}"
+                )
+                yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, unbind, f"guest/{vmid}")
         if node.lower() != host.node.lower():
             continue
         units.add("cron" if job.is_in_cron else "pvescheduler")
