@@ -520,6 +520,11 @@ class Kind(Enum):
         "a replica is no longer updated",
         "HA would still recover the guest from it, with the data of that time.",
     )
+    REPLICA_MISSING = (
+        _WARNING,
+        "a volume of a replica is missing",
+        "It was deleted, or its storage is not mounted. After a failover, the guest would not start.",
+    )
     REPLICA_HELD = (
         _WARNING,
         "HA would not use a replica",

@@ -27,7 +27,9 @@ MAX_RESULT: Final = 200
 """Characters of a backup job's error."""
 
 
-def collect_facts(host: Host, missing_archives: Mapping[str, int]) -> NodeFacts:
+def collect_facts(
+    host: Host, missing_archives: Mapping[str, int], missing_replicas: Mapping[str, int]
+) -> NodeFacts:
     """Raises CfsError, OSError, CommandError."""
     settings, reach = host.settings, Reach(host.settings)
     return NodeFacts(
@@ -37,6 +39,7 @@ def collect_facts(host: Host, missing_archives: Mapping[str, int]) -> NodeFacts:
         watchdog_problem=_watchdog_problem(host),
         failing_jobs=[status.job.id for status in read_replication(host) if status.state.fail_count],
         missing_archives=missing_archives,
+        missing_replicas=missing_replicas,
         backup_runs={
             name: (state.time, (state.error or "OK")[:MAX_RESULT] if state.state == "stopped" else "running")
             for name in read_jobs(host.cfs, with_cron=False)

@@ -109,14 +109,17 @@ class Monitor:
         if changed := [(key, value) for key, value in values.items() if cfs.status_get(key) != value]:
             cfs.status_set_many(changed)
 
-    def _publish_facts(self, host: Host) -> list[Trouble]:
-        missing = {
+    def _found(self, kind: Kind) -> dict[str, int]:
+        """Return by VMID when a check last found this problem."""
+        return {
             each.subject.partition("/")[2]: slot.time
             for slot in self._runner.slots
             for each in slot.troubles
-            if each.kind is Kind.BACKUP_UNAVAILABLE
+            if each.kind is kind
         }
-        facts = collect_facts(host, missing)
+
+    def _publish_facts(self, host: Host) -> list[Trouble]:
+        facts = collect_facts(host, self._found(Kind.BACKUP_UNAVAILABLE), self._found(Kind.REPLICA_MISSING))
         self._publish({node_facts.KEY: facts.to_value()})
         if facts.has_crm or not is_configured(host):
             return []

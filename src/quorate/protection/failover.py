@@ -76,8 +76,7 @@ class Failovers:
         if all(node in snapshot.facts and not snapshot.facts[node].has_crm for node in others):
             return answers.stays_down("pve-ha-crm runs on no other node")
         if blockers := list(snapshot.start_blockers(vmid, target)):
-            text = f"HA would choose {target}, where it cannot start: {'; '.join(blockers)}"
-            return Answer("error", text, "GUEST_UNPROTECTED")
+            return _cannot_start(target, "; ".join(blockers))
         doubts = [forecast.reason] if forecast.cause == "memory" else []
         doubts += [
             f"storage '{name}' is full on {target}"
@@ -103,6 +102,8 @@ class Failovers:
         replica = self._replica(vmid, forecast.node, target)
         if replica is None:
             return answers.unknown(f"HA would move it on to {target}, which has no replica")
+        if snapshot.facts.get(target, NodeFacts()).missing_replicas.get(str(vmid), 0) > replica.time:
+            return _cannot_start(target, "a volume of its replica was not found")
         return answers.restarts(target, seconds, replica, doubts)
 
     def _node(self, node: str) -> tuple[dict[str, GuestForecast], int]:
@@ -144,6 +145,10 @@ class Failovers:
         if job.id in facts.failing_jobs:
             return "fails"
         return None if facts.has_scheduler else "does not run while pvescheduler is stopped"
+
+
+def _cannot_start(target: str, reason: str) -> Answer:
+    return Answer("error", f"HA would choose {target}, where it cannot start: {reason}", "GUEST_UNPROTECTED")
 
 
 def _is_late(job: Job, replicated: int, now: float) -> bool:

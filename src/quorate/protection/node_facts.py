@@ -24,6 +24,8 @@ class NodeFacts:
     """The replication jobs whose last run failed."""
     missing_archives: Mapping[str, int] = field(default_factory=dict)
     """By VMID, when the guest's last backup was found to be missing."""
+    missing_replicas: Mapping[str, int] = field(default_factory=dict)
+    """By VMID, when a volume of its replica on this node was found to be missing."""
     backup_runs: Mapping[str, tuple[int, str]] = field(default_factory=dict)
     """By job, the start and result of its last run."""
     deliveries: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)

@@ -112,6 +112,26 @@ def test_outdated_replica_of_a_living_guest_calls_for_a_run(nodes):
     assert "accept-loss" not in text
 
 
+def test_replica_that_was_deleted_by_hand_is_reported_until_a_run_replaces_it(nodes):
+    n1, n2, _ = nodes
+    refresh = "pvecm health --refresh || true"
+    sh(n1, "systemctl stop pvescheduler")
+    try:
+        sh(n1, "pvesr run --id 100-0")
+        sh(n2, f"rm /var/lib/vz/images/100/vm-100-disk-0.qcow2; {refresh}")
+        found = wait_findings(n1, "REPLICA_MISSING guest/100", "GUEST_UNPROTECTED guest/100")
+        assert "a volume of its replica was not found" in found["GUEST_UNPROTECTED guest/100"]["evidence"]
+        sh(n1, f"pvesr run --id 100-0; {refresh}")
+    finally:
+        sh(n1, "systemctl start pvescheduler")
+    wait_for(
+        lambda: not any(key.endswith("guest/100") for key in findings(n1)),
+        timeout=120,
+        period=3,
+        what="the end of the findings",
+    )
+
+
 def test_cluster_that_can_notify_nobody_has_a_finding(nodes):
     n1, n2, _ = nodes
     assert (

@@ -18,6 +18,16 @@ _SNAPSHOTS = """
 import sys; from quorate.node.host import Host; from quorate.storage.storages import Storages
 print(*Storages(Host()).snapshots(sys.argv[1]))
 """
+_MISSING = """
+import sys; from dataclasses import replace; from quorate.node.host import Host
+from quorate.doctor.checks.replication import check_replicas
+from quorate.guests.core.replicas.records import record_replica, replicas_of
+host, vmid = Host(), int(sys.argv[1])
+(real,) = replicas_of(host.cfs, vmid)
+for volumes in ((*real.volumes, real.volumes[0].replace("disk-", "disk-9")), real.volumes):
+    record_replica(host.cfs, vmid, replace(real, volumes=volumes))
+    print(sum(each.subject == f"guest/{vmid}" for each in check_replicas(host)))
+"""
 _CUT_SECOND_DISK = """#!/bin/sh
 case "$*" in import*disk-1*) head -c 100 | $real "$@";; *) exec $real "$@";; esac
 """
@@ -31,6 +41,10 @@ def sh(node, script, *, fails=False):
 
 def snapshots(node, volume):
     return node.run([PYTHON, "-c", _SNAPSHOTS, volume]).stdout.split()
+
+
+def check_that_only_a_missing_volume_is_reported(target, vmid):
+    assert target.run([PYTHON, "-c", _MISSING, str(vmid)], timeout=TASK_SECONDS).stdout.split() == ["1", "0"]
 
 
 def wait_for_replica(node, vmid, target, after=0):
@@ -66,6 +80,7 @@ def fail_over_container_and_migrate_back(first, second, *, rootfs, data):
     here.create("--unprivileged", "1", "--mp0", f"{data},mp=/data", rootfs=rootfs).pct("start")
     sh(first, f"pvesr create-local-job 101-0 {second.name} --schedule yearly")
     wait_for_replica(first, 101, second)
+    check_that_only_a_missing_volume_is_reported(second, 101)
     assert "cannot add non-replicatable volume" in here.refusal("set", "--mp1", "/srv,mp=/srv")
     here.sh("echo root > /file; echo data > /data/file")
     assert "full sync" not in sh(first, "pvesr run --id 101-0 --verbose")
@@ -116,6 +131,7 @@ class ReplicatedVM(CheckingVM):
         log = self.run(source)
         assert "incremental sync" in log
         assert "full sync" not in log
+        check_that_only_a_missing_volume_is_reported(target, self.vmid)
         step = self.step_on(target, acknowledged)
         for node in (source, target):
             guest_snapshot, replication_snapshot = snapshots(node, self.disks[1])

@@ -8,7 +8,7 @@ from lab.cluster import wait_writable
 from lab.handmade import form_by_hand
 from tests.lab.containers.support_running_containers import prepare_node
 from tests.lab.replication.support_containers import COUNTER, HIDDEN_CHANGE, METADATA, Replicated
-from tests.lab.replication.support_replication import sh
+from tests.lab.replication.support_replication import check_that_only_a_missing_volume_is_reported, sh
 from tests.lab.storage.support_lvm import speed_up
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -52,6 +52,11 @@ def test_thin_replica_is_one_moment_and_receives_only_the_changes(ct, allow_warn
     assert earliest <= second <= first <= second + 1
     assert ct.in_replica(METADATA) == ct.on_node(METADATA)
     assert len(ct.cuts(ct.node)) == 2
+
+
+def test_thin_replica_is_checked_for_missing_volumes(ct):
+    ct.run()
+    check_that_only_a_missing_volume_is_reported(ct.other, ct.vmid)
 
 
 def test_thin_replica_survives_a_killed_run_and_a_full_pool(ct, allow_warnings):

@@ -1,9 +1,10 @@
-"""Checks the replication jobs of this node's guests for ``pvecm doctor``."""
+"""Checks the replication jobs of this node's guests, and the replicas that it holds, for ``pvecm doctor``."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from quorate.config.replication import FILE, file_problems
@@ -16,7 +17,10 @@ from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
-from quorate.storage.names import LOST_COPY
+from quorate.storage.location import Directory, File
+from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
+from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 OVERDUE: Final = 3600
 """Seconds. A due job may have to wait for the first copy of another."""
@@ -54,6 +58,50 @@ def check_replication(host: Host) -> list[Trouble]:
         else:
             troubles += _check_job(host, status)
     return troubles
+
+
+def check_replicas(host: Host) -> list[Trouble]:
+    """Report the recorded volumes that this node lacks. Blocks on a hanging storage. Raises CfsError."""
+    jobs = [job for job in read_jobs(host.cfs) if job.target == host.node]
+    replicas = filter(None, (read_replica(host.cfs, job) for job in jobs))
+    suspects = _absent(host, (volid for replica in replicas for volid in replica.volumes))
+    absent = _absent(host, suspects)  # again, as is the record: a run may have been replacing them
+    return [
+        Trouble(
+            Kind.REPLICA_MISSING,
+            f"job {job.id}: '{min(missing)}' was not found on {host.node}",
+            ("pvesm status", f"{guest.node}# pvesr schedule-now {job.id}  # if it was deleted"),
+            f"guest/{job.guest}",
+        )
+        for job in jobs
+        if (replica := read_replica(host.cfs, job)) and (missing := absent.intersection(replica.volumes))
+        if (guest := host.cfs.guests().get(job.guest)) and guest.node != host.node
+    ]
+
+
+def _absent(host: Host, volids: Iterable[str]) -> set[str]:
+    """Activates nothing. Unavailable storages are reported separately."""
+    storages, absent = Storages(host), set()
+    listings: dict[str, set[str]] = {}
+    for volid in volids:
+        with suppress(StorageError):
+            storage, name = parse_volume_id(volid)
+            driver = storages.driver(storage)
+            if traits_of(driver.storage.kind).has_files:  # their listing would open every image
+                location = driver.location(driver.parse_name(name))
+                exists = isinstance(location, File | Directory) and location.path.exists()
+            else:
+                if storage not in listings:
+                    listings[storage] = {_own_name(str(each["volid"])) for each in driver.list_volumes(None)}
+                exists = _own_name(volid) in listings[storage]
+            if not exists:
+                absent.add(volid)
+    return absent
+
+
+def _own_name(volid: str) -> str:
+    """The replica of a linked clone may have no base."""
+    return parse_volume_id(volid).name.rpartition("/")[2]
 
 
 def check_lost_writes(host: Host) -> list[Trouble]:

@@ -20,7 +20,7 @@ from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.realms import check_realms
-from quorate.doctor.checks.replication import check_lost_writes, check_replication
+from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
 from quorate.doctor.checks.templates import check_template_indexes
@@ -72,6 +72,7 @@ CHECKS: Final = (
     Check("notifications", check_notifications, interval=QUICK),
     Check("passed-through devices", check_passthrough),
     Check("replication", check_replication, interval=QUICK),
+    Check("the replicas' volumes", check_replicas, interval=REGULAR),
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
     Check("merges of /etc/pve", check_merges, needs_mount=False, interval=REGULAR),
