@@ -53,7 +53,7 @@ def test_manager_has_all_its_modules(node):
     assert not [check for check in query(node, "ceph health")["checks"] if check.startswith("MGR_")]
 
 
-def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
+def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node, allow_warnings):
     sh(node, f"qm create 100 {IDLE_VM} --scsi0 vms:0.01 --onboot 1; qm start 100")
     write_pattern(node, 100, 7)
     sh(node, "vzdump 100 --storage files; qm snapshot 100 before")
@@ -65,6 +65,7 @@ def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
         container.create("--unprivileged", "1", "--onboot", "1", rootfs="vms:0.05").pct("start")
         container.sh("echo kept > /file")
         sh(node, "vzdump 200 --storage files --mode snapshot; pct resize 200 rootfs 64M")
+        allow_warnings("what QEMU supports: .*got timeout")  # Ceph's start saturates this kernel's one CPU
 
     node.reboot()
     wait_mounted(node)
@@ -77,6 +78,8 @@ def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
         wait_until(node, "the container to start", container.init)
         assert container.sh("cat /file") == "kept"
         sh(node, "pct stop 200; pct destroy 200")
+        log = sh(node, "journalctl --boot --unit pvestatd --output cat")
+        assert log.rfind("what QEMU supports again") >= log.rfind("unable to send what QEMU supports")
     assert "vzdump-qemu-100" in run(node, "pvesm list files")
     sh(node, "for id in 100 101; do qm stop $id; qm destroy $id; done")
     assert query(node, "rbd ls vms") == []
