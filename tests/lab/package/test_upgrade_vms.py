@@ -5,11 +5,8 @@ The tests share one cluster and run in file order: first with n2 upgraded, then 
 
 import pytest
 
-from bench.compare import clone_of
 from lab import wait_for
-from lab.cluster import wait_api, wait_writable
-from lab.roots.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
-from quorate import __version__
+from tests.lab.package.support_released import released_pair, upgrade, version
 from tests.lab.support_warnings import SERVICE_RESTART
 from tests.lab.vms.support_counting import BOOT_SECONDS, create, left_behind
 
@@ -19,9 +16,6 @@ VERSIONS = {"824094b": "0.1.0", "d0239d2": "0.3.0"}
 """The version that each released commit reports."""
 LEGACY = "824094b"
 """The release that has only the legacy layout."""
-NEW_SOURCE, NEW_LAYER = "/srv/new/src", "/srv/new/layer"
-RELOADED = ("pvedaemon", "pveproxy")
-"""As in debian/postinst, which restarts the other daemons and only starts pve-guests-stop."""
 
 HIBERNATED, HIBERNATED_Q35, TEMPLATE, LINKED_CLONE, RUNNING, STOPPED = range(100, 106)
 NEW = 110
@@ -43,15 +37,7 @@ def commit(request):
 
 @pytest.fixture(scope="module")
 def lab(commit, laboratories, tmp_path_factory):
-    """Two nodes that run the release, and can see the files of this version."""
-    layer = tmp_path_factory.mktemp("layer")
-    make_layer(layer)
-    compile_sources()
-    seen = {str(ROOT / "src"): NEW_SOURCE, str(layer): NEW_LAYER}
-    with (
-        clone_of(commit) as clone,
-        laboratories.cluster(nodes=2, token=None, clone=clone, seen=seen) as cluster,
-    ):
+    with released_pair(laboratories, commit, tmp_path_factory.mktemp("layer")) as cluster:
         for node in cluster.nodes:
             node.run(["sh", "-c", FILL_PATTERN])
         yield cluster
@@ -196,28 +182,6 @@ def test_linked_clone_of_the_release_reads_its_base_image(upgraded):
     full_clone = STOPPED + 1
     qm(upgraded, "clone", LINKED_CLONE, full_clone, "--full", "1")
     check_disks(upgraded, full_clone, count=1)
-
-
-def upgrade(node):
-    """Replace the node's programs and units, and restart its daemons as the package does.
-
-    Installing the package takes too long for CI; test_upgrade.py does that.
-    """
-    node.run(["mount", "--bind", NEW_SOURCE, f"/{INSTALLED}/src"])
-    node.run(["sh", "-c", f"tar -C {NEW_LAYER} -c --exclude=./opt . | tar -C / -x -h --no-overwrite-dir"])
-    node.systemctl("daemon-reload")
-    for daemon in DAEMONS:
-        node.systemctl("reload-or-restart" if daemon in RELOADED else "restart", daemon)
-    node.systemctl("start", "pve-guests-stop")
-    wait_api(node)
-    wait_writable(node)
-    assert version(node) == __version__
-    assert node.failed_units() == []
-
-
-def version(node):
-    lines = node.run(["pveversion", "--verbose"]).stdout.splitlines()
-    return dict(line.split(": ", 1) for line in lines)["quorate"]
 
 
 def qm(node, *argv):
