@@ -61,7 +61,7 @@ PACKAGES = (
     # tests of the btrfs storage, on a loop device
     "btrfs-progs",
 )
-UNIT_TESTS = ("e2fsprogs", "fence-agents", "qemu-system-x86", "zstd")
+UNIT_TESTS = ("e2fsprogs", "fence-agents", "libnbd0", "qemu-system-x86", "zstd")
 """For ./dev check."""
 GUESTS = (
     # compiling the checking guest, and probing whether KVM runs it
