@@ -21,6 +21,8 @@ from lab.roots.base import CACHE
 from lab.roots.releases import own_suite
 
 SHIM = Path(__file__).with_name("uml_shim.c")
+MAPPING_LIMIT = Path("/proc/sys/vm/max_map_count")
+PAGES_PER_MIB = 256
 BUILD_MIB = 200
 BUILD = """set -eu
 mkdir lib
@@ -46,6 +48,10 @@ class UmlBackend(MachineBackend):
 
     def install(self) -> None:
         (self.dir / "shim.so").symlink_to(ensure_library(SHIM, "the shim for User-Mode Linux"))
+        # Each page of a node's process can take a mapping on the host. With Linux's default limit, UML
+        # kills processes above 256 MiB, such as ceph-mgr, once the node's memory is fragmented.
+        if (pages := self.memory * PAGES_PER_MIB) > int(MAPPING_LIMIT.read_text()):
+            MAPPING_LIMIT.write_text(str(pages))
         super().install()
 
     def ensure_kernel(self) -> Path:
