@@ -25,8 +25,10 @@ from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
 from quorate.cfs.client import CfsError
 from quorate.config.backup.options import expand_notes
+from quorate.config.guest import PENDING
 from quorate.guests.core.config.store import ConfigStore, await_quorum
 from quorate.guests.core.managed import find_managed
+from quorate.guests.core.volumes.backup_coverage import new_volumes
 from quorate.node.host import Host
 from quorate.storage import archive_names
 from quorate.tasks import TaskInterrupted
@@ -96,6 +98,7 @@ class GuestBackup:
         self._base = self._name = ""
         self._stamp = b""
         self._disks: list[str] | None = None
+        self._pending: dict[str, str] = {}
         self._has_journal_entry = self._is_published = self._is_complete = False
         self._scratch = self._directory
         if context.options["tmpdir"] is not None or self._directory is None:
@@ -204,7 +207,10 @@ class GuestBackup:
         with self._config.locked_as("backup"):
             source.recover(self.log)
             self._stamp = self._origin.stamp.to_bytes() if self._store else b""  # while there is quorum
-            choices = sources.choose_volumes(self._kind, self._config.read().current.values)
+            file = self._config.read()
+            if PENDING[self._kind] in file:
+                self._pending = new_volumes(file.current.values, file[PENDING[self._kind]].values)
+            choices = sources.choose_volumes(self._kind, file.current.values)
             self._disks = [each.key for each in choices if each.included]
             self._save(source)
         if _excludes_all_disks(self._kind, values):
@@ -343,7 +349,9 @@ class GuestBackup:
         try:
             if self._is_published and self._store is not None:
                 label = self._store.label(self._name)
-                status.record_success(cfs, self._vmid, self._started, label, self._host.node, self._disks)
+                status.record_success(
+                    cfs, self._vmid, self._started, label, self._host.node, self._disks, pending=self._pending
+                )
             if error is not None:
                 status.record_failure(cfs, self._vmid, time.time(), error)
         except CfsError as err:

@@ -22,9 +22,17 @@ def read_status(cfs: Cfs, vmid: int) -> BackupStatus:
 
 
 def record_success(
-    cfs: Cfs, vmid: int, time: float, archive: str, node: str, disks: list[str] | None = None
+    cfs: Cfs,
+    vmid: int,
+    time: float,
+    archive: str,
+    node: str,
+    disks: list[str] | None = None,
+    *,
+    pending: dict[str, str] | None = None,
 ) -> None:
-    _write(cfs, vmid, BackupStatus(time=int(time), archive=archive, node=node, disks=disks))
+    status = BackupStatus(time=int(time), archive=archive, node=node, disks=disks, pending=pending or None)
+    _write(cfs, vmid, replace(status, attached=read_status(cfs, vmid).attached))
 
 
 def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:

@@ -42,14 +42,20 @@ class Backups:
                 return Answer("warning", job_problem, "BACKUP_JOB_INVALID")
             return unknown(f"{guest.node} runs Proxmox VE, which does not record its backups")
         config = snapshot.config(guest.vmid)
-        disks = {each.key for each in entries(config) if not each.key.startswith(("efidisk", "tpmstate"))}
+        disks = {
+            each.key: each.volume
+            for each in entries(config)
+            if not each.key.startswith(("efidisk", "tpmstate"))
+        }
         try:
             choices = [each for each in choose_volumes(guest.kind, config) if each.key in disks]
         except (ValueError, QuorateError) as err:
             return Answer("warning", f"its config cannot be backed up: {err}", "BACKUP_JOB_INVALID")
-        saved = guest.backup.disks
         missing = [
-            each.key for each in choices if not (each.included if saved is None else each.key in saved)
+            each.key
+            for each in choices
+            if guest.backup.lacks(each.key, disks[each.key])
+            or (guest.backup.disks is None and not each.included)
         ]
         server = self._server(guest)
         place, unavailable = self._locate(guest, server) if guest.backup.archive else ("same-node", None)

@@ -11,7 +11,7 @@ from typing import Final
 
 DIRECTORY: Final = "backup-status"
 VERSION: Final = 1
-_LATER: Final = {"verified": int, "disks": list}
+_LATER: Final = {"verified": int, "disks": list, "pending": dict, "attached": dict}
 """Keys that are written only if they are set."""
 
 
@@ -29,6 +29,19 @@ class BackupStatus:
     """When the last good backup was last read back and found intact."""
     disks: list[str] | None = None
     """The keys of the disks that it contains, if they are known."""
+    pending: dict[str, str] | None = None
+    """By key, the volumes that were still waiting to be attached."""
+    attached: dict[str, int] | None = None
+    """When each key last got another volume. Outlives the backup, since an older one may take its place."""
+
+    def lacks(self, key: str, volume: str) -> bool:
+        """Return whether the backup is known not to contain this disk of the current config."""
+        if (self.pending or {}).get(key) == volume:
+            return True
+        if self.disks is not None:
+            return key not in self.disks
+        attached = (self.attached or {}).get(key, 0)
+        return not isinstance(attached, int) or attached > (self.time or 0)
 
     def to_bytes(self) -> bytes:
         values = {key: value for key, value in asdict(self).items() if key not in _LATER or value is not None}

@@ -252,3 +252,17 @@ def test_last_backup_does_not_count_for_another_disk_in_the_same_slot(api, host)
     assert read_status(host.cfs, 100).disks == ["scsi0"]
     api("PUT", f"{ONE}/config", scsi0="disks:0.001")
     assert read_status(host.cfs, 100).disks == []
+
+
+def test_last_backup_does_not_count_for_a_reassigned_disk(api, host):
+    put(api, 101, "name: other\n")
+    record_success(host.cfs, 101, 1, "nas:backup/x", "n1", ["scsi0", "scsi1"])
+    api("POST", f"{ONE}/move_disk", disk="scsi0", **{"target-vmid": 101, "target-disk": "scsi1"})
+    assert read_status(host.cfs, 101).disks == ["scsi0"]
+
+
+def test_last_backup_does_not_count_for_another_volume_of_a_container(api, host, container):
+    record_success(host.cfs, 200, 1, "nas:backup/x", "n1", ["rootfs", "mp0"])
+    volid = Storages(host).allocate("roots", 200, 4096, format="raw")
+    api("PUT", "/nodes/n1/lxc/200/config", mp0=f"{volid},mp=/data")
+    assert read_status(host.cfs, 200).disks == ["rootfs"]
