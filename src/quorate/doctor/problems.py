@@ -523,7 +523,7 @@ class Kind(Enum):
     REPLICA_MISSING = (
         _WARNING,
         "a volume of a replica is missing",
-        "It was deleted, or its storage is not mounted. After a failover, the guest would not start.",
+        "It was deleted, or its storage is unavailable. After a failover, the guest would lack it.",
     )
     REPLICA_HELD = (
         _WARNING,

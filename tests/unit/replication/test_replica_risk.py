@@ -1,11 +1,12 @@
 """When jobs run besides their schedule, when HA may use a replica, and how the config follows a recovery."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from quorate.doctor.checks.orphans import check_orphans
-from quorate.doctor.checks.replication import check_lost_writes, check_replication
+from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.problems import Kind
 from quorate.guests.core.replicas.marks import Mark, mark_change
 from quorate.guests.core.replicas.recent_losses import recent_losses, record_loss
@@ -19,6 +20,8 @@ from quorate.guests.workflows.replica_purge import purge_replicas
 from quorate.ha.daemons import crm
 from quorate.ha.engine.effects import TakeOverGuest
 from quorate.schema import ApiError
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 from tests.unit.replication.job_world import JOBS, STATUS, cluster as cluster
 
 DISK = "scsi0: thin:vm-100-disk-0"
@@ -324,5 +327,20 @@ def test_job_without_a_replica_waits_for_its_target_and_backs_off_after_a_failur
 
 
 def test_purge_leaves_no_state_for_the_next_guest_with_that_id(replicated):
+    replicated.put(released := "nodes/n2/released-volumes/100", "thin:vm-100-disk-0\n")
     purge_replicas(replicated.host, 100)
     assert States(replicated.host.settings).guests == {}
+    assert not replicated.host.cfs.exists(released)
+
+
+def test_replica_whose_storage_cannot_be_listed_is_reported(replicated, monkeypatch):
+    def fail(*_):
+        raise StorageError("lvs failed")
+
+    target = replace(replicated.host, node="n2")
+    driver = type(Storages(target).driver("thin"))
+    monkeypatch.setattr(driver, "list_volumes", lambda *_: [{"volid": "thin:vm-100-disk-0"}])
+    assert check_replicas(target) == []
+    monkeypatch.setattr(driver, "list_volumes", fail)
+    (trouble,) = check_replicas(target)
+    assert (trouble.kind, "lvs failed" in trouble.evidence) == (Kind.REPLICA_MISSING, True)

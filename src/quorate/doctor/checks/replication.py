@@ -17,6 +17,7 @@ from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
+from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
 from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
 from quorate.storage.storages import Storages
@@ -69,22 +70,22 @@ def check_replicas(host: Host) -> list[Trouble]:
     return [
         Trouble(
             Kind.REPLICA_MISSING,
-            f"job {job.id}: '{min(missing)}' was not found on {host.node}",
+            f"job {job.id}: '{min(missing)}' was not found on {host.node}{absent[min(missing)]}",
             ("pvesm status", f"{guest.node}# pvesr schedule-now {job.id}  # if it was deleted"),
             f"guest/{job.guest}",
         )
         for job in jobs
-        if (replica := read_replica(host.cfs, job)) and (missing := absent.intersection(replica.volumes))
+        if (replica := read_replica(host.cfs, job)) and (missing := absent.keys() & replica.volumes)
         if (guest := host.cfs.guests().get(job.guest)) and guest.node != host.node
     ]
 
 
-def _absent(host: Host, volids: Iterable[str]) -> set[str]:
-    """Activates nothing. Unavailable storages are reported separately."""
-    storages, absent = Storages(host), set()
+def _absent(host: Host, volids: Iterable[str]) -> dict[str, str]:
+    """Return the volumes not found, each with its storage's error as a suffix. Activates nothing."""
+    storages, absent, errors = Storages(host), {}, dict[str, str]()
     listings: dict[str, set[str]] = {}
     for volid in volids:
-        with suppress(StorageError):
+        with suppress(StorageError):  # a disabled or removed storage is reported separately
             storage, name = parse_volume_id(volid)
             driver = storages.driver(storage)
             if traits_of(driver.storage.kind).has_files:  # their listing would open every image
@@ -92,11 +93,18 @@ def _absent(host: Host, volids: Iterable[str]) -> set[str]:
                 exists = isinstance(location, File | Directory) and location.path.exists()
             else:
                 if storage not in listings:
-                    listings[storage] = {_own_name(str(each["volid"])) for each in driver.list_volumes(None)}
+                    listings[storage], errors[storage] = _list_names(driver)
                 exists = _own_name(volid) in listings[storage]
             if not exists:
-                absent.add(volid)
+                absent[volid] = errors.get(storage, "")
     return absent
+
+
+def _list_names(driver: Driver) -> tuple[set[str], str]:
+    try:
+        return {_own_name(str(each["volid"])) for each in driver.list_volumes(None)}, ""
+    except StorageError as err:
+        return set(), f" ({err})"
 
 
 def _own_name(volid: str) -> str:

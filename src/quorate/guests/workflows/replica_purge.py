@@ -12,6 +12,7 @@ from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.risk import is_online
 from quorate.guests.core.replicas.state import States, set_guest_state
+from quorate.guests.core.replicas.volume_changes import forget_released
 from quorate.guests.replication.handover import repair_direction
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.run import FAILURES, Runner
@@ -33,6 +34,7 @@ def purge_replicas(host: Host, vmid: int, *, has_lock: bool = False) -> None:
         with nullcontext() if has_lock else guest_lock(host, vmid, RUN_TIMEOUT):
             for job in repair_direction(host, vmid):
                 _purge(host, job)
+                forget_released(host, vmid, job.target)
             set_guest_state(host.settings, vmid, {})  # or the next guest with this ID would inherit it
     except FAILURES as err:
         host.out.warning(f"the replicas of guest {vmid} stay ({err}): delete them with 'pvesm free'")
