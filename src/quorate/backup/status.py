@@ -32,7 +32,10 @@ def record_success(
     pending: dict[str, str] | None = None,
 ) -> None:
     status = BackupStatus(time=int(time), archive=archive, node=node, disks=disks, pending=pending or None)
-    _write(cfs, vmid, replace(status, attached=read_status(cfs, vmid).attached))
+    previous = read_status(cfs, vmid)
+    # No earlier backup contains a volume that was pending during the previous one
+    attached = (previous.attached or {}) | dict.fromkeys(previous.pending or (), int(time))
+    _write(cfs, vmid, replace(status, attached=attached or None))
 
 
 def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:

@@ -11,6 +11,7 @@ from quorate.config.guest import GuestFile
 from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.node.host import Host
 from quorate.protection import backups
+from quorate.storage.archive_names import parse_backup_name
 from tests.unit.backup.backup_world import api as api, world as world
 
 OLD, NEW = "disks:1/a.raw", "disks:1/c.raw"
@@ -64,3 +65,14 @@ def test_backup_while_a_change_is_pending(world, host, value, expected):
 
 def test_damaged_attachment_time_does_not_count_as_saved():
     assert parse_status(b'{"version": 1, "time": 5, "attached": {"scsi0": "x"}}').lacks("scsi0", OLD)
+
+
+def test_backup_from_the_time_of_a_pending_change_becomes_the_last_again(world, host):
+    old = world.old_backup(1).name
+    started = parse_backup_name(old).time
+    record_success(host.cfs, 100, started, f"nas:backup/{old}", "n1", ["scsi0"], pending={"scsi0": NEW})
+    world.config().write_text(f"scsi0: {NEW}\n")
+    world.back_up(vmid=100)
+    assert unsaved(world, host) == []
+    world.api("DELETE", "/nodes/n1/storage/nas/content/x", volume=world.protection()["last-backup-volid"])
+    assert unsaved(world, host) == ["scsi0"]
