@@ -155,7 +155,9 @@ def test_full_repository_fails_backups_and_still_restores(node):
     vm.write_noise(8, 20)
     ct.sh("head -c 20000000 /dev/urandom > /big")
     for vmid in (vm.vmid, 200):
-        assert "the repository is full" in sh(node, f"vzdump {vmid} --storage small", fails=True)
+        log = sh(node, f"vzdump {vmid} --storage small", fails=True)
+        has_crashed = "panic: " in log  # restic 0.14 then gives no reason
+        assert ("check the repository's free space" if has_crashed else "the repository is full") in log
     vm.assert_undisturbed()
     sh(node, "! cat /dev/zero > /srv/small/filler")
     assert vm.restores(volid, "before")

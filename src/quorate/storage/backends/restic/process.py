@@ -37,13 +37,15 @@ _FULL: Final = re.compile(
 _RETRY: Final = "returned error, retrying after"
 _MAX_QUERY_RETRIES: Final = 2
 """restic 0.17 and later would go on for 15 minutes."""
-_STACK_LINE: Final = re.compile(r"\t.*|(github\.com|golang\.org|main|runtime)[./]\S+")
+_STACK_LINE: Final = re.compile(r"\t.*|(github\.com|golang\.org|main|runtime)[./]\S+(\(.*\))?")
 _ADVICE: Final = {
     "wrong password": "the password is wrong",
     "Host key verification failed": "the server's host key has changed: check it, and set 'known-hosts'",
     "Permission denied (": "the server does not accept the storage's 'ssh-key'",
     "x509: ": "the server's certificate is not trusted: set 'ca-cert'",
     "Is there a repository": "the repository is missing or unreachable",
+    # restic 0.14 can crash while it aborts a backup, before it has printed the reason
+    "Saver).Save(0x0,": "restic crashed while handling another error: check the repository's free space",
 }
 
 
