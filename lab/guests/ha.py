@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import time
 from collections.abc import Sequence
@@ -21,6 +22,7 @@ from lab.guests.checking_guest import (
 from lab.guests.checking_vm import ROM, CheckingVM, install
 from lab.laboratory import Lab
 from lab.node import Node
+from lab.nodes.processes import cgroup_pids
 from lab.storage.shared import share
 from lab.waiting import wait_for
 
@@ -223,10 +225,10 @@ class HaVM(CheckingVM):
     def has_process(self, node: Node) -> bool:
         """Return whether a process of the node has the guest's log open. Runs nothing inside the node."""
         log = self._report_file(node)
-        for procs in (self.cluster.lab.record.cgroup / node.name).rglob("cgroup.procs"):
+        for cgroup, _, _ in os.walk(self.cluster.lab.record.cgroup / node.name):  # skips those that vanish
             try:
                 descriptors = [
-                    fd for pid in procs.read_text().split() for fd in Path(f"/proc/{pid}/fd").glob("*")
+                    fd for pid in cgroup_pids(Path(cgroup)) for fd in Path(f"/proc/{pid}/fd").glob("*")
                 ]
                 if any(fd.readlink().name == log.name for fd in descriptors):
                     return True
