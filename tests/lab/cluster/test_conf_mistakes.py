@@ -36,14 +36,19 @@ import sys, time
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import KEY, Report
 from quorate.base.settings import Settings
-mark, seconds = sys.argv[1], float(sys.argv[2])
+from quorate.corosync.conf_changes import mark_of
+mark, seconds, was_undone = sys.argv[1], float(sys.argv[2]), False
 end = time.monotonic() + seconds
 while time.monotonic() < end:
     told = [Report.from_json(value) for value in Cfs(Settings()).status_of_all(KEY).values()]
     reports = [report for report in told if report is not None]
+    # One node's rollback can restore the quorum; it then replaces the cluster's file for all
+    was_undone |= any(report.undone == mark for report in reports)
+    current = mark_of(Cfs(Settings()).read("corosync.conf"))
+    is_replaced = was_undone and current != mark
     for outcome, count in (
         ("refused", sum(report.refuses == mark for report in reports)),
-        ("undone", sum(report.undone == mark for report in reports)),
+        ("undone", sum(report.undone == mark or is_replaced and report.runs == current for report in reports)),
         ("harmless", sum(report.confirmed == report.runs == mark for report in reports)),
     ):
         if count >= 2:
