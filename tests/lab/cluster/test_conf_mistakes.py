@@ -48,7 +48,7 @@ while time.monotonic() < end:
     is_replaced = was_undone and current != mark
     for outcome, count in (
         ("refused", sum(report.refuses == mark for report in reports)),
-        ("undone", sum(report.undone == mark or is_replaced and report.runs == current for report in reports)),
+        ("undone", sum(each.undone == mark or (is_replaced and each.runs == current) for each in reports)),
         ("harmless", sum(report.confirmed == report.runs == mark for report in reports)),
     ):
         if count >= 2:
