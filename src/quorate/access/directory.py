@@ -20,6 +20,7 @@ from quorate.access.tickets import DELETIONS, TicketError, issue_time, parse_del
 from quorate.access.users import UserConfig, parse_user_config, split_token
 from quorate.base.errors import QuorateError, raising
 from quorate.base.settings import Settings
+from quorate.config.backup.owners import Period, owners_path, parse_periods
 from quorate.config.lines import decode
 from quorate.schema.formats import FormatError, check_format
 
@@ -35,6 +36,7 @@ class Directory:
 
     def __init__(self, settings: Settings, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
+        self._root = settings.mountpoint
         self.keys = TicketKeys(settings, clock)
         self._no_users = parse_user_config("")[0]
         self._users = CachedFile(settings.mountpoint / "user.cfg", self._parse_users)
@@ -65,6 +67,13 @@ class Directory:
             return self._domains.get()[0]
         except FileNotFoundError:
             return parse_domains("")
+
+    def backup_periods(self, vmid: int) -> list[Period]:
+        """Return the periods in which the VMID belonged to other guests. Raises OSError."""
+        try:
+            return parse_periods((self._root / owners_path(vmid)).read_bytes())
+        except FileNotFoundError:
+            return []
 
     def check_account(self, auth_id: str) -> None:
         """Raises `AuthenticationError` if the user or token is unknown, disabled or expired."""

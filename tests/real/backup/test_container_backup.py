@@ -237,3 +237,25 @@ def test_restored_template_is_neither_started_nor_added_to_ha(node):
     restore(node, archive, 101, start=1, **{"ha-managed": 1})
     assert node.values(101)["template"] == "1"
     assert not node.host.cfs.exists("ha/resources.cfg")
+
+
+def test_destroyed_containers_backups_return_only_with_a_restore_to_its_id(node):
+    def visible():
+        (node.host.settings.mountpoint / "user.cfg").write_text(
+            "user:eve@pve:1:0::::::\nacl:1:/vms/100:eve@pve:PVEVMAdmin:\n"
+            "acl:1:/storage:eve@pve:PVEDatastoreUser:\n"
+        )
+        return [each["volid"] for each in node.api("GET", "/nodes/n1/storage/nas/content", user="eve@pve")]
+
+    node.create(rootfs="disks:0", ostype="unmanaged")
+    archive = back_up(node)
+    node.api("DELETE", "/nodes/n1/lxc/100")
+    restore(node, archive, 101)
+    assert visible() == []
+    restore(node, archive, 100)
+    assert visible() == [archive]
+    node.api("DELETE", "/nodes/n1/lxc/100")
+    node.create(rootfs="disks:0", ostype="unmanaged")
+    assert visible() == []
+    with pytest.raises(ApiError, match="former guest"):
+        restore(node, archive, 100, force=1, user="eve@pve")

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from quorate.access import permissions
 from quorate.access.directory import Directory, directory_of
 from quorate.access.users import UserConfig, normalize_path
+from quorate.config.backup.owners import Period
 from quorate.schema import Context
 
 
@@ -51,6 +52,9 @@ class Caller:
             return results[key]
 
         return may
+
+    def backup_periods(self, vmid: int) -> list[Period]:
+        return self.directory.backup_periods(vmid)
 
     def groups_of(self, userid: str) -> list[str]:
         return [name for name, group in self._users.groups.items() if userid in group.users]

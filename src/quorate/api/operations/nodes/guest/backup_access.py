@@ -16,7 +16,7 @@ from quorate.backup.status import read_status
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, All, ApiError, Context
 from quorate.schema.permissions import ROOT
-from quorate.storage.access import Access
+from quorate.storage.access import Access, missing_for_former_guest
 from quorate.storage.archive_names import parse_backup_name
 from quorate.storage.names import StorageError, parse_name, parse_volume_id
 from quorate.storage.storages import Storages
@@ -45,6 +45,8 @@ def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path
         raise ApiError(
             500, f"volume '{archive}' is not a backup: see 'pvesm list {storage} --content backup'"
         )
+    if missing := former_guest_refusal(ctx, storage, volume.file):
+        raise ApiError(403, f"Permission check failed ({missing})")
     storages = Storages(Host(settings=ctx.settings, node=ctx.node))
     if traits_of(storages.storage(storage).kind).is_repository:
         return StoredBackup(repository := storages.repository(storage), repository.find(volume.file))
@@ -61,6 +63,11 @@ def readable_backup(ctx: Context, volume: str) -> Path | StoredBackup:
     if path is None:
         raise ApiError(400, VERIFICATION_FAILED, {"volume": "expected a volume ID or a path"})
     return path
+
+
+def former_guest_refusal(ctx: Context, storage: str, file: str) -> str | None:
+    """Return the missing privilege if the backup is a former guest's, and not open to the caller."""
+    return None if ctx.user == ROOT else missing_for_former_guest(Caller.of(ctx), f"/storage/{storage}", file)
 
 
 def store_of(host: Host, volume: str, backup: Path | StoredBackup) -> Store:

@@ -11,6 +11,7 @@ from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
 from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.guest.backup_owners import record_claim
 from quorate.api.operations.nodes.guest.routes import ROUTES, UPID as UPID
 from quorate.cfs.client import CfsError
 from quorate.config.availability.ha import resource_id
@@ -136,6 +137,7 @@ def require_pool(ctx: Context, pool: str) -> None:
 
 def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
     """Add a new guest to a pool. A pool may still list the VMID if a config was removed by hand."""
+    record_claim(ctx, int(vmid))
     with change_users(ctx.settings) as (config, _):
         if vmid not in access_changes.require_pool(config, pool).vms:
             access_changes.change_members(config, pool, [vmid], [], allow_move=True)

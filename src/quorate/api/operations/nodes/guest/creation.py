@@ -10,6 +10,7 @@ from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
 from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.guest.backup_owners import record_destroy, record_release
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.backup.restore_test.records import screenshot_path
@@ -142,6 +143,7 @@ def destroy_in_task(
 
 def forget_guest(ctx: Context, vmid: str) -> None:
     """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, backup status."""
+    record_destroy(ctx, int(vmid))
     cfs = Cfs(ctx.settings)
     records = (status_path, origin_path, result_path, objective_path)
     for path in filter(cfs.exists, (path_of(int(vmid)) for path_of in records)):
@@ -152,3 +154,4 @@ def forget_guest(ctx: Context, vmid: str) -> None:
     if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
         with change_users(ctx.settings) as (config, _):
             access_changes.forget_guest(config, vmid)
+    record_release(ctx, int(vmid))

@@ -10,6 +10,7 @@ from functools import partial
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.backup_owners import record_restore
 from quorate.api.operations.nodes.guest.config_rights import refused_differences, require_differences
 from quorate.api.operations.nodes.lxc.common import checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privileged
@@ -60,6 +61,8 @@ def start_restore(
             for fd in inherited:
                 os.dup2(fd, 0)
             restore_container(host, number, path, request, authority)
+            if conflict is None:
+                record_restore(ctx, number, archive)
             then(host, number)
 
         return run_task(ctx, "vzrestore", vmid, work, exists=False, keep=inherited)

@@ -10,6 +10,7 @@ from functools import partial
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.backup_owners import record_restore
 from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import refused_differences
 from quorate.api.operations.nodes.qemu.common import run_task
@@ -61,6 +62,8 @@ def start_restore(
             for fd in inherited:
                 os.dup2(fd, 0)
             restore_vm(host, number, path, options, authority)
+            if is_new:
+                record_restore(ctx, number, archive)
             then(host, number)
 
         return run_task(ctx, "qmrestore", vmid, work, exists=False, keep=inherited)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from quorate.api.operations.nodes.guest.backup_access import require
+from quorate.api.operations.nodes.guest.backup_access import former_guest_refusal, require
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
+from quorate.backup.archives.directory import Listing
 from quorate.backup.archives.origin import Store, histories
 from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.source import BackupError
@@ -30,6 +31,11 @@ def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[
     return target.store, retention
 
 
+def _prunable(ctx: Context, storage: str, directory: Store, listing: Listing) -> list[Listing]:
+    allowed = [each for each in listing.archives if not former_guest_refusal(ctx, storage, each.name)]
+    return histories(Cfs(ctx.settings), directory, Listing(allowed, listing.protected))
+
+
 def _preview(
     ctx: Context,
     node: str,
@@ -41,7 +47,7 @@ def _preview(
     directory, retention = _open(ctx, storage, prune_backups)
     listing = directory.listing(type, int(vmid) if vmid else None)
     marks: dict[str, Mark] = dict.fromkeys(listing.protected, "protected")
-    for history in histories(Cfs(ctx.settings), directory, listing):
+    for history in _prunable(ctx, storage, directory, listing):
         marks |= history.marks(retention)
     return [
         {
@@ -70,7 +76,7 @@ def _prune(
 
     def work(_upid: object) -> None:
         listing = directory.listing(type, int(vmid) if vmid else None)
-        groups = histories(Cfs(ctx.settings), directory, listing)
+        groups = _prunable(ctx, storage, directory, listing)
         count = sum(directory.prune(history, retention, print) for history in groups)
         print(f"pruned {count} backup(s) with retention {retention.to_text()}")
 

@@ -1,0 +1,102 @@
+"""``backup-owners/VMID.json``: which backups with a VMID in their name belong to former guests. Pure.
+
+The history of a VMID is a list of consecutive periods. Backups after the last one are the present guest's.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
+from typing import Final
+
+DIRECTORY: Final = "backup-owners"
+VERSION: Final = 1
+MAX_PERIODS: Final = 32
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Period:
+    until: int
+    """Its last second."""
+    pools: tuple[str, ...] = ()
+    """The pools of its guest when that was destroyed."""
+    is_gap: bool = False
+    """No guest is known. Backups from it may be another cluster's, or older than the record."""
+    is_restored: bool = False
+    """The present guest was restored from one of its backups, and so owns them."""
+
+
+DAMAGED: Final = Period(until=2**62)
+"""Stands for a record that cannot be parsed: any backup may be a former guest's."""
+
+
+def owners_path(vmid: int) -> str:
+    return f"{DIRECTORY}/{vmid}.json"
+
+
+def former_period(periods: Sequence[Period], time: int) -> Period | None:
+    """Return the period of a backup that started at ``time``; None if it is the present guest's."""
+    period = next((each for each in periods if time <= each.until), None)
+    return None if period is None or period.is_restored else period
+
+
+def after_claim(periods: Sequence[Period], now: int) -> list[Period]:
+    """A user without privileges on the VMID has created a guest with it."""
+    earlier = [replace(each, is_restored=False) for each in periods]
+    return _normalized([*earlier, Period(until=now - 1, is_gap=True)], now)
+
+
+def after_destroy(
+    periods: Sequence[Period], now: int, pools: tuple[str, ...], *, has_backups: bool
+) -> list[Period]:
+    result = [Period(until=each.until, pools=pools) if each.is_restored else each for each in periods]
+    if has_backups:
+        result.append(Period(until=now, pools=pools))
+    return _normalized(result, now)
+
+
+def after_release(periods: Sequence[Period]) -> list[Period]:
+    """A destroyed guest's users have lost their privileges. The next claim covers the last gaps again."""
+    result = list(periods)
+    while result and result[-1].is_gap:
+        result.pop()
+    return result
+
+
+def after_restore(periods: Sequence[Period], time: int) -> list[Period]:
+    """The VMID was free, and its own backup from ``time`` has been restored to it."""
+    found = former_period(periods, time)
+    return [
+        replace(each, is_restored=True) if each is found and each != DAMAGED else each for each in periods
+    ]
+
+
+def format_periods(periods: Sequence[Period]) -> bytes:
+    return json.dumps({"version": VERSION, "periods": [asdict(each) for each in periods]}).encode() + b"\n"
+
+
+def parse_periods(content: bytes) -> list[Period]:
+    try:
+        values = json.loads(content)
+        if values["version"] != VERSION:
+            return [DAMAGED]
+        return [
+            Period(
+                until=int(each["until"]),
+                pools=tuple(map(str, each["pools"])),
+                is_gap=each["is_gap"] is True,
+                is_restored=each["is_restored"] is True,
+            )
+            for each in values["periods"]
+        ]
+    except (ValueError, TypeError, KeyError, OverflowError):
+        return [DAMAGED]
+
+
+def _normalized(periods: Sequence[Period], now: int) -> list[Period]:
+    """End a damaged period now, and merge the oldest ones into one that belongs to no pool."""
+    result = [Period(until=now) if each == DAMAGED else each for each in periods]
+    if len(result) > MAX_PERIODS:
+        result[: 1 - MAX_PERIODS] = [Period(until=max(each.until for each in result[: 1 - MAX_PERIODS]))]
+    return result
