@@ -99,6 +99,7 @@ class GuestBackup:
         self._stamp = b""
         self._disks: list[str] | None = None
         self._pending: dict[str, str] = {}
+        self._outgoing: dict[str, str] = {}
         self._has_journal_entry = self._is_published = self._is_complete = False
         self._scratch = self._directory
         if context.options["tmpdir"] is not None or self._directory is None:
@@ -209,7 +210,9 @@ class GuestBackup:
             self._stamp = self._origin.stamp.to_bytes() if self._store else b""  # while there is quorum
             file = self._config.read()
             if PENDING[self._kind] in file:
-                self._pending = new_volumes(file.current.values, file[PENDING[self._kind]].values)
+                current, pending = file.current.values, file[PENDING[self._kind]].values
+                self._pending = new_volumes(current, pending)
+                self._outgoing = new_volumes({**current, **pending}, current)
             choices = sources.choose_volumes(self._kind, file.current.values)
             self._disks = [each.key for each in choices if each.included]
             self._save(source)
@@ -350,7 +353,14 @@ class GuestBackup:
             if self._is_published and self._store is not None:
                 label = self._store.label(self._name)
                 status.record_success(
-                    cfs, self._vmid, self._started, label, self._host.node, self._disks, pending=self._pending
+                    cfs,
+                    self._vmid,
+                    self._started,
+                    label,
+                    self._host.node,
+                    self._disks,
+                    pending=self._pending,
+                    outgoing=self._outgoing,
                 )
             if error is not None:
                 status.record_failure(cfs, self._vmid, time.time(), error)

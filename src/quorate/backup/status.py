@@ -30,12 +30,13 @@ def record_success(
     disks: list[str] | None = None,
     *,
     pending: dict[str, str] | None = None,
+    outgoing: dict[str, str] | None = None,
 ) -> None:
     status = BackupStatus(time=int(time), archive=archive, node=node, disks=disks, pending=pending or None)
     previous = read_status(cfs, vmid)
     # No earlier backup contains a volume that was pending during the previous one
     attached = (previous.attached or {}) | dict.fromkeys(previous.pending or (), int(time))
-    _write(cfs, vmid, replace(status, attached=attached or None))
+    _write(cfs, vmid, replace(status, outgoing=outgoing or None, attached=attached or None))
 
 
 def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:

@@ -76,3 +76,12 @@ def test_backup_from_the_time_of_a_pending_change_becomes_the_last_again(world, 
     assert unsaved(world, host) == []
     world.api("DELETE", "/nodes/n1/storage/nas/content/x", volume=world.protection()["last-backup-volid"])
     assert unsaved(world, host) == ["scsi0"]
+
+
+def test_pending_disk_is_applied_and_then_moved(world, host):
+    world.config().write_text(f"scsi0: {OLD}\n\n[PENDING]\nscsi0: {NEW}\n")
+    world.back_up(vmid=100)
+    world.config().write_text("scsi0: disks:1/moved.raw\n")
+    assert unsaved(world, host) == ["scsi0"]
+    world.back_up(vmid=100)
+    assert unsaved(world, host) == []

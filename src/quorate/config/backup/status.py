@@ -11,7 +11,7 @@ from typing import Final
 
 DIRECTORY: Final = "backup-status"
 VERSION: Final = 1
-_LATER: Final = {"verified": int, "disks": list, "pending": dict, "attached": dict}
+_LATER: Final = {"verified": int, "disks": list, "pending": dict, "outgoing": dict, "attached": dict}
 """Keys that are written only if they are set."""
 
 
@@ -31,12 +31,14 @@ class BackupStatus:
     """The keys of the disks that it contains, if they are known."""
     pending: dict[str, str] | None = None
     """By key, the volumes that were still waiting to be attached."""
+    outgoing: dict[str, str] | None = None
+    """The volumes that those were to replace. Any other name may be the replacement's after a move."""
     attached: dict[str, int] | None = None
     """When each key last got another volume. Outlives the backup, since an older one may take its place."""
 
     def lacks(self, key: str, volume: str) -> bool:
         """Return whether the backup is known not to contain this disk of the current config."""
-        if (self.pending or {}).get(key) == volume:
+        if (self.pending or {}).get(key) == volume or (self.outgoing or {}).get(key, volume) != volume:
             return True
         if self.disks is not None:
             return key not in self.disks
