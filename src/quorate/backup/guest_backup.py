@@ -25,6 +25,7 @@ from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
 from quorate.cfs.client import CfsError
 from quorate.config.backup.options import expand_notes
+from quorate.config.backup.owners import DAMAGED, owners_path
 from quorate.config.guest import PENDING
 from quorate.guests.core.config.store import ConfigStore, await_quorum
 from quorate.guests.core.managed import find_managed
@@ -272,7 +273,12 @@ class GuestBackup:
         context = self._context
         if self._store is None:
             return
-        listing = self._store.listing(self._kind, self._vmid)
+        if DAMAGED in (periods := status.read_periods(self._host.cfs, self._vmid)):
+            self.log.warning(
+                f"'/etc/pve/{owners_path(self._vmid)}' is damaged, so only administrators can use this"
+                " guest's backups: move away those of former guests with its ID, and delete the file"
+            )
+        listing = self._store.listing(self._kind, self._vmid).of_guest_at(periods, int(self._started))
         if context.options["protected"] and self._store.storage is not None:
             check_protection_limit(context.target, listing, is_storage_admin=context.is_storage_admin)
         elif not context.options["remove"] and (limit := context.retention.limit):

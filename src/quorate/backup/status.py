@@ -8,6 +8,7 @@ from typing import Final
 
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
+from quorate.config.backup.owners import Period, owners_path, parse_periods
 from quorate.config.backup.status import DIRECTORY, BackupStatus, parse_status, status_path
 from quorate.storage.archive_names import parse_backup_name
 
@@ -19,6 +20,13 @@ def read_status(cfs: Cfs, vmid: int) -> BackupStatus:
         return parse_status(cfs.read(status_path(vmid)))
     except FileNotFoundError:
         return BackupStatus()
+
+
+def read_periods(cfs: Cfs, vmid: int) -> list[Period]:
+    try:
+        return parse_periods(cfs.read(owners_path(vmid)))
+    except FileNotFoundError:
+        return []
 
 
 def record_success(

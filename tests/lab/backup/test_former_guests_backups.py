@@ -38,8 +38,9 @@ def test_backups_follow_their_guest_and_not_its_id(new_lab):
     assert visible() == []
     assert api("POST", VMS, vmid=100, archive=old[0], force=1) == 403
     assert api("DELETE", f"{STORAGE}/content/{old[0]}") == 403
-    for _ in range(2):
-        run("POST", "/nodes/n1/vzdump", vmid=100, storage="local")
+    sh(node, "pvesm set local --prune-backups keep-last=2")
+    for _ in range(2):  # the former guest's do not count towards the limit
+        run("POST", "/nodes/n1/vzdump", vmid=100, storage="local", remove=0)
     run("DELETE", f"{STORAGE}/prunebackups", vmid=100, **{"prune-backups": "keep-last=1"})
     (own,) = visible()
     assert stored() == [*old, own]
@@ -49,6 +50,7 @@ def test_backups_follow_their_guest_and_not_its_id(new_lab):
     sh(node, f"qmrestore {old[0]} 100")
     api = limited_api(node, "erin@pve", PVEVMAdmin="/vms/100", PVEDatastoreUser="/storage/local")
     assert visible() == old
+    assert "100.json' is damaged" in sh(node, "echo x > /etc/pve/backup-owners/100.json; vzdump 100 2>&1")
 
 
 def test_guest_without_backups_leaves_no_record(new_lab):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import subprocess
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +20,7 @@ from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.archives.writing import TargetStalledError
 from quorate.backup.source import BackupError
 from quorate.base.durable import sync_file
+from quorate.config.backup.owners import Period, former_period
 from quorate.storage import stall
 from quorate.storage.archive_names import CHECKSUM, NOTES, PROTECTED, ArchiveName, parse_archive_name
 from quorate.storage.transfer.flushing import flush_directory
@@ -40,6 +41,12 @@ class Listing:
 
     def marks(self, retention: Retention) -> dict[str, Mark]:
         return retention.mark(self.archives, self.protected)
+
+    def of_guest_at(self, periods: Sequence[Period], started: int) -> Listing:
+        """Narrow the listing of a VMID to the guest that had the ID at that time."""
+        period = former_period(periods, started)
+        archives = [each for each in self.archives if former_period(periods, each.time) == period]
+        return Listing(archives, self.protected & {each.name for each in archives})
 
 
 class BackupDirectory:

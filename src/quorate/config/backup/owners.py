@@ -72,6 +72,10 @@ def after_restore(periods: Sequence[Period], time: int) -> list[Period]:
     ]
 
 
+def without_pool(periods: Sequence[Period], pool: str) -> list[Period]:
+    return [replace(each, pools=tuple(name for name in each.pools if name != pool)) for each in periods]
+
+
 def format_periods(periods: Sequence[Period]) -> bytes:
     return json.dumps({"version": VERSION, "periods": [asdict(each) for each in periods]}).encode() + b"\n"
 

@@ -11,7 +11,7 @@ from quorate.api.operations.nodes.guest import creation
 from quorate.api.operations.nodes.storage import prune
 from quorate.backup.status import record_success
 from quorate.cfs.client import Cfs
-from quorate.schema import Context
+from quorate.schema import ApiError, Context
 from quorate.storage.archive_names import TIME_FORMAT
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
@@ -106,7 +106,7 @@ def test_prune_and_its_preview_keep_the_former_guests_backups(guest, monkeypatch
     first, second = guest.back_up(), guest.back_up()
     values = {"vmid": 400, "prune-backups": "keep-last=1"}
     preview = guest.api("GET", f"{STORAGE}/prunebackups", BLUE, **values)
-    assert [each["volid"] for each in preview if each["mark"] == "remove"] == [first]
+    assert {each["volid"]: each["mark"] for each in preview} == {first: "remove", second: "keep"}
     guest.api("DELETE", f"{STORAGE}/prunebackups", BLUE, **values)
     assert guest.backups(ROOT) == [*old, second]
 
@@ -144,6 +144,24 @@ def test_interrupted_destroy_exposes_no_backups(guest, monkeypatch):
     with pytest.raises(SystemExit):
         guest.destroy()
     assert guest.backups(BLUE) == []
+
+
+def test_new_pool_with_the_same_name_inherits_nothing(guest):
+    leave_backups(guest, "data")
+    guest.api("DELETE", "/pools/red")
+    guest.grant(f"pool:red::::\nacl:1:/pool/red:{BLUE}:PVEVMAdmin:\n")
+    guest.create(BLUE, "red")
+    assert guest.backups(BLUE) == []
+
+
+def test_each_guest_has_its_own_limit_of_protected_backups(guest):
+    guest.api("PUT", "/storage/data", **{"max-protected-backups": 1})
+    old = leave_backups(guest, "data", "data")
+    guest.create(BLUE, "blue")
+    for first, second in (old, (guest.back_up(), guest.back_up())):
+        guest.api("PUT", f"{STORAGE}/content/{first}", protected=1)
+        with pytest.raises(ApiError, match="limited to 1"):
+            guest.api("PUT", f"{STORAGE}/content/{second}", protected=1)
 
 
 def test_administrator_can_create_a_guest_for_imported_backups(guest):

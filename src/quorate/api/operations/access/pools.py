@@ -12,6 +12,7 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import failing, looking_up
 from quorate.api.operations.access.users import COMMENT
 from quorate.api.operations.cluster.resources import RESOURCE, guest_entry, storage_entry
+from quorate.api.operations.nodes.guest.backup_owners import forget_pool
 from quorate.cfs.client import Cfs, CfsError, Members
 from quorate.cfs.log import record
 from quorate.cfs.state import State, cluster_state_of
@@ -125,6 +126,7 @@ def _update(
 def _delete(ctx: Context, poolid: str) -> None:
     with failing("delete pool"), change_users(ctx.settings) as (config, _):
         changes.remove_pool(config, poolid)
+        forget_pool(ctx, poolid)
     record(ctx.settings, f"deleted pool '{poolid}'", user=ctx.user)
 
 

@@ -40,14 +40,22 @@ def record_restore(ctx: Context, vmid: int, archive: str) -> None:
         _change(ctx, vmid, lambda periods: owners.after_restore(periods, name.time))
 
 
+def forget_pool(ctx: Context, pool: str) -> None:
+    """Keep a later pool with this name from inheriting the backups of this one's guests."""
+    for path in (ctx.settings.mountpoint / owners.DIRECTORY).glob("*.json"):
+        if path.stem.isdecimal():
+            _change(ctx, int(path.stem), lambda periods: owners.without_pool(periods, pool))
+
+
 def _change(
     ctx: Context, vmid: int, change: Callable[[Sequence[owners.Period]], list[owners.Period]]
 ) -> None:
-    cfs, before = Cfs(ctx.settings), directory_of(ctx.settings).backup_periods(vmid)
-    if (after := change(before)) == before:
+    cfs, directory = Cfs(ctx.settings), directory_of(ctx.settings)
+    if change(before := directory.backup_periods(vmid)) == before:
         return
-    if after:
-        cfs.make_directory(owners.DIRECTORY)
-        cfs.write(owners.owners_path(vmid), owners.format_periods(after))
-    else:
-        cfs.remove(owners.owners_path(vmid))
+    with cfs.lock(f"backup-owners-{vmid}"):
+        if after := change(directory.backup_periods(vmid)):
+            cfs.make_directory(owners.DIRECTORY)
+            cfs.write(owners.owners_path(vmid), owners.format_periods(after))
+        else:
+            cfs.remove(owners.owners_path(vmid))

@@ -31,9 +31,9 @@ def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[
     return target.store, retention
 
 
-def _prunable(ctx: Context, storage: str, directory: Store, listing: Listing) -> list[Listing]:
+def _accessible(ctx: Context, storage: str, listing: Listing) -> Listing:
     allowed = [each for each in listing.archives if not former_guest_refusal(ctx, storage, each.name)]
-    return histories(Cfs(ctx.settings), directory, Listing(allowed, listing.protected))
+    return Listing(allowed, listing.protected)
 
 
 def _preview(
@@ -45,9 +45,9 @@ def _preview(
     vmid: str | None = None,
 ) -> list[dict[str, object]]:
     directory, retention = _open(ctx, storage, prune_backups)
-    listing = directory.listing(type, int(vmid) if vmid else None)
+    listing = _accessible(ctx, storage, directory.listing(type, int(vmid) if vmid else None))
     marks: dict[str, Mark] = dict.fromkeys(listing.protected, "protected")
-    for history in _prunable(ctx, storage, directory, listing):
+    for history in histories(Cfs(ctx.settings), directory, listing):
         marks |= history.marks(retention)
     return [
         {
@@ -75,8 +75,8 @@ def _prune(
     directory, retention = _open(ctx, storage, prune_backups)
 
     def work(_upid: object) -> None:
-        listing = directory.listing(type, int(vmid) if vmid else None)
-        groups = _prunable(ctx, storage, directory, listing)
+        listing = _accessible(ctx, storage, directory.listing(type, int(vmid) if vmid else None))
+        groups = histories(Cfs(ctx.settings), directory, listing)
         count = sum(directory.prune(history, retention, print) for history in groups)
         print(f"pruned {count} backup(s) with retention {retention.to_text()}")
 

@@ -102,7 +102,9 @@ def _check_protection_limit(ctx: Context, volid: str) -> None:
         target = open_storage(Host(settings=ctx.settings, node=ctx.node), storage)
         assert target.store is not None
         is_admin = ctx.user == ROOT or Caller.of(ctx).may(f"/storage/{storage}", "Datastore.Allocate")
-        check_protection_limit(target, target.store.listing(vmid=archive.vmid), is_storage_admin=is_admin)
+        periods = Caller.of(ctx).backup_periods(archive.vmid)
+        listing = target.store.listing(vmid=archive.vmid).of_guest_at(periods, archive.time)
+        check_protection_limit(target, listing, is_storage_admin=is_admin)
 
 
 def _retract_backup(ctx: Context, volid: str) -> None:
