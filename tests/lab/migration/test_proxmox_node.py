@@ -188,6 +188,27 @@ def test_interrupted_restart_leaves_one_running_container_and_no_copy(lab, step,
     assert (sh(owner, IMAGES), sh(other, IMAGES), Ct(other, 200).init()) == (volumes, "", "")
 
 
+@pytest.mark.parametrize("step", ["unlock", "start"])
+def test_task_stopped_while_ssh_connects_still_starts_the_moved_guest(lab, step):
+    n1, n2 = lab.nodes
+    create_ct(n1)
+    slow_ssh = (
+        f"#!/bin/sh\ncase $* in *'pct {step}'*) mkdir /run/held-{step} 2>/dev/null && exec sleep 300;; esac\n"
+        'exec /usr/bin/ssh.real "$@"\n'
+    )
+    sh(n1, "mv /usr/bin/ssh /usr/bin/ssh.real")
+    try:
+        n1.write_file("/usr/bin/ssh", slow_ssh)
+        sh(n1, "chmod 755 /usr/bin/ssh")
+        upid = start_task(n1, "lxc/200", "--restart 1")
+        wait_for(lambda: sh(n1, f"ls -d /run/held-{step} 2>/dev/null || true"), timeout=120, what="ssh")
+        sh(n1, f"pvesh delete /nodes/n1/tasks/{upid}")
+        wait_settled(n1, 200)
+    finally:
+        sh(n1, "mv /usr/bin/ssh.real /usr/bin/ssh")
+    assert Ct(n2, 200).sh("cat /file /data/file") == "root\ndata"
+
+
 def test_stream_that_ends_early_is_not_taken_for_a_copy(lab):
     n1, n2 = lab.nodes
     create_vm(n1)

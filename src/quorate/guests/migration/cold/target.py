@@ -179,5 +179,7 @@ class ColdTarget:
             raise UnreachableError(str(err)) from err
         if done.status:
             said = "".join(done.stderr.strip().splitlines()[-1:]) or f"exit status {done.status}"
-            raise (UnreachableError if done.status == _SSH_FAILED else MigrationError)(said)
+            # Stopping the task also signals ssh, which then dies without the target's answer
+            is_unanswered = done.status == _SSH_FAILED or done.status < 0
+            raise (UnreachableError if is_unanswered else MigrationError)(said)
         return done.stdout
