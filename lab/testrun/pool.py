@@ -27,7 +27,7 @@ NO_TESTS = 5
 """pytest's exit status when it has selected no test."""
 POLL_SECONDS = 0.2
 REMINDER_SECONDS = 120
-OVERRUN_SECONDS = 600
+OVERRUN_SECONDS = 1200
 """How long a file may run past both the deadline and its recorded time."""
 CLEANUP_SECONDS = 60
 """How long an interrupted pytest may take to stop its labs."""

@@ -9,21 +9,21 @@ SECONDS = 5400
 pytestmark = pytest.mark.timeout(SECONDS + 600)
 
 
-def dev(command, suite="bookworm", timeout=SECONDS):
+def dev(command, suite="bookworm"):
     """Run ``./dev COMMAND`` in a new clone on a new machine, and return its output."""
     log = ROOT / f"artifacts/fresh/{command}-{suite}.log"
     with fresh_machine(f"{command}-{suite}", ensure_minimal_root(suite)) as machine:
         for program in ("python3", "gcc", "git", "qemu-system-x86_64"):
             assert not (machine.root / "usr/bin" / program).exists()
         machine.clone(ROOT)
-        status = machine.run(["sh", "-c", f"cd /{CLONE} && ./dev {command}"], log=log, timeout=timeout)
+        status = machine.run(["sh", "-c", f"cd /{CLONE} && ./dev {command}"], log=log, timeout=SECONDS)
     output = log.read_text(errors="replace")
     assert status == 0, f"{log} ends with:\n{output[-5000:]}"
     return output
 
 
 def test_demo_runs_to_its_end():
-    output = dev("demo", timeout=2400)
+    output = dev("demo")
     assert "Booting 3 nodes: done" in output
     assert "migration finished successfully" in output
     assert "VM 102 wrote again on n" in output

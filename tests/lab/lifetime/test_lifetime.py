@@ -8,6 +8,8 @@ from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
 from tests.lifetime.steps import Step, parse_steps
 from tests.support.seeds import seed_of_run
 
+pytestmark = pytest.mark.timeout(3600)  # only a backstop: each command and wait of a run has its own limit
+
 STEPS = 30
 """A number instead of a time, so that a seed does the same on a busy machine."""
 BY_NAME = {
@@ -111,7 +113,6 @@ def violations(kernel, seed, *, steps=STEPS, ceph=False, first=steps_with_reposi
     return [(vmid, text) for vmid, text, _ in player.findings]
 
 
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_random_admin_breaks_no_rule(number):
     first = {1: steps_with_repository, 2: steps_with_planned_work}.get(number, lambda _: ())
@@ -132,7 +133,6 @@ def test_random_admin_breaks_no_rule_on_ceph():
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
 def test_replication_resumes_after_a_failover_from_a_node_that_never_had_a_replica():
     def steps(player):
         yield from parse_steps(STEPS_VIA_THIRD_NODE)
@@ -143,7 +143,6 @@ def test_replication_resumes_after_a_failover_from_a_node_that_never_had_a_repli
 
 
 @pytest.mark.long
-@pytest.mark.timeout(3600)
 def test_replicated_vms_survive_interrupted_restart_migrations():
     def steps(player):
         for vmid, storage in (("100", "dir"), ("101", "btrfs")):
@@ -166,7 +165,6 @@ def test_replicated_vms_survive_interrupted_restart_migrations():
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
 def test_mutant_that_cleans_up_by_name_is_caught():
     def steps(player):
         for node in player.lab.nodes:

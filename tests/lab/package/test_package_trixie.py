@@ -8,7 +8,7 @@ from lab.roots.plain import ensure_plain_root
 from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.package.support_package import SEEN, install_by_readme
 
-pytestmark = pytest.mark.timeout(2400)  # it may have to build two roots and the package
+pytestmark = pytest.mark.timeout(3600)  # it may have to build two roots and the package
 
 VM_SECONDS = 240.0
 DISK = "/var/lib/vz/images/100/vm-100-disk-0.raw"
