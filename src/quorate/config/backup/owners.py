@@ -6,13 +6,14 @@ The history of a VMID is a list of consecutive periods. Backups after the last o
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 DIRECTORY: Final = "backup-owners"
 VERSION: Final = 1
 MAX_PERIODS: Final = 32
+_KEYS: Final = ("until", "pools", "is_gap", "is_restored")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,6 +26,8 @@ class Period:
     """No guest is known. Backups from it may be another cluster's, or older than the record."""
     is_restored: bool = False
     """The present guest was restored from one of its backups, and so owns them."""
+    unknown: Mapping[str, object] = field(default_factory=dict, compare=False)
+    """Keys that a later version has written."""
 
 
 DAMAGED: Final = Period(until=2**62)
@@ -50,7 +53,10 @@ def after_claim(periods: Sequence[Period], now: int) -> list[Period]:
 def after_destroy(
     periods: Sequence[Period], now: int, pools: tuple[str, ...], *, has_backups: bool
 ) -> list[Period]:
-    result = [Period(until=each.until, pools=pools) if each.is_restored else each for each in periods]
+    result = [
+        replace(each, pools=pools, is_gap=False, is_restored=False) if each.is_restored else each
+        for each in periods
+    ]
     if has_backups:
         result.append(Period(until=now, pools=pools))
     return _normalized(result, now)
@@ -76,8 +82,11 @@ def without_pool(periods: Sequence[Period], pool: str) -> list[Period]:
     return [replace(each, pools=tuple(name for name in each.pools if name != pool)) for each in periods]
 
 
-def format_periods(periods: Sequence[Period]) -> bytes:
-    return json.dumps({"version": VERSION, "periods": [asdict(each) for each in periods]}).encode() + b"\n"
+def format_periods(periods: Sequence[Period], previous: bytes = b"") -> bytes:
+    """``previous``: the record to replace. Its unknown keys are kept, unless it is damaged."""
+    kept = {} if DAMAGED in parse_periods(previous) else json.loads(previous)
+    entries = [{**each.unknown, **{key: getattr(each, key) for key in _KEYS}} for each in periods]
+    return json.dumps({**kept, "version": VERSION, "periods": entries}).encode() + b"\n"
 
 
 def parse_periods(content: bytes) -> list[Period]:
@@ -91,6 +100,7 @@ def parse_periods(content: bytes) -> list[Period]:
                 pools=tuple(map(str, each["pools"])),
                 is_gap=each["is_gap"] is True,
                 is_restored=each["is_restored"] is True,
+                unknown={key: value for key, value in each.items() if key not in _KEYS},
             )
             for each in values["periods"]
         ]

@@ -1,5 +1,6 @@
 """A guest's users get no access to the backups of earlier guests with its ID."""
 
+import json
 import time
 from unittest.mock import Mock
 
@@ -194,3 +195,19 @@ def test_damaged_record_denies_access_until_the_id_is_reused(guest, content):
     guest.create(ROOT, "blue")
     own = guest.back_up()
     assert guest.backups(BLUE) == [own]
+
+
+def test_unknown_keys_of_the_record_survive(guest):
+    leave_backups(guest, "data")
+    record = json.loads(guest.record.read_text())
+    record["later"] = [1]
+    record["periods"][-1].update(owner="red", is_restored=True)
+    guest.record.write_text(json.dumps(record))
+    for creator in (ROOT, BLUE):
+        guest.create(creator, "blue")
+        guest.back_up()
+        guest.destroy()
+    after = json.loads(guest.record.read_text())
+    assert len(after["periods"]) > len(record["periods"])
+    assert after["later"] == [1]
+    assert [each["until"] for each in after["periods"] if "owner" in each] == [record["periods"][-1]["until"]]

@@ -50,12 +50,12 @@ def forget_pool(ctx: Context, pool: str) -> None:
 def _change(
     ctx: Context, vmid: int, change: Callable[[Sequence[owners.Period]], list[owners.Period]]
 ) -> None:
-    cfs, directory = Cfs(ctx.settings), directory_of(ctx.settings)
+    cfs, directory, path = Cfs(ctx.settings), directory_of(ctx.settings), owners.owners_path(vmid)
     if change(before := directory.backup_periods(vmid)) == before:
         return
     with cfs.lock(f"backup-owners-{vmid}"):
         if after := change(directory.backup_periods(vmid)):
             cfs.make_directory(owners.DIRECTORY)
-            cfs.write(owners.owners_path(vmid), owners.format_periods(after))
+            cfs.write(path, owners.format_periods(after, cfs.read(path) if cfs.exists(path) else b""))
         else:
-            cfs.remove(owners.owners_path(vmid))
+            cfs.remove(path)
