@@ -492,6 +492,11 @@ class Kind(Enum):
         "an interrupted backup left a guest locked",
         "The guest cannot be started, stopped, changed or migrated.",
     )
+    BACKUP_OWNERS_DAMAGED = (
+        _WARNING,
+        "the record of who owns a guest ID's backups is damaged",
+        "Any of them may be a former guest's, so only administrators can list and restore them.",
+    )
     MAPPING_INVALID = (
         _WARNING,
         "a resource mapping has an invalid line",

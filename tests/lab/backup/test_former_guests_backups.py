@@ -51,6 +51,7 @@ def test_backups_follow_their_guest_and_not_its_id(new_lab):
     api = limited_api(node, "erin@pve", PVEVMAdmin="/vms/100", PVEDatastoreUser="/storage/local")
     assert visible() == old
     assert "100.json' is damaged" in sh(node, "echo x > /etc/pve/backup-owners/100.json; vzdump 100 2>&1")
+    assert "100.json' cannot be parsed" in sh(node, "pvecm doctor || true")
 
 
 def test_guest_without_backups_leaves_no_record(new_lab):

@@ -56,6 +56,16 @@ def test_doctor_reports_jobs_that_cannot_run_and_backups_that_failed_or_are_over
     assert failed[1].startswith("guest 101: disk is gone")
 
 
+def test_doctor_reports_a_damaged_history_of_a_guest_id(world):
+    (directory := world.mount / "backup-owners").mkdir()
+    (directory / "101.json").write_text('{"version": 1, "periods": []}')
+    for vmid in (100, 999):  # a free ID has no users to lock out
+        (directory / f"{vmid}.json").write_text("{")
+    assert findings(host_of(world)) == [
+        ("BACKUP_OWNERS_DAMAGED", "guest 100: '/etc/pve/backup-owners/100.json' cannot be parsed")
+    ]
+
+
 def test_doctor_reports_a_job_with_a_guest_that_does_not_exist(world):
     (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tvmid 200,999\n")
     assert findings(host_of(world)) == [("BACKUP_JOB_INVALID", "job 'a': guest 999 does not exist")]

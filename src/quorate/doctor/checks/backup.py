@@ -15,9 +15,11 @@ from quorate.backup.options import Options
 from quorate.backup.overview import Protection, is_overdue, read_protection
 from quorate.backup.restore_test import records
 from quorate.backup.source import BackupError
+from quorate.backup.status import read_periods
 from quorate.backup.target import check_storage, retention_warnings
 from quorate.base.lock import try_lock
 from quorate.cfs.state import cluster_state_of
+from quorate.config.backup import owners
 from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
@@ -45,7 +47,7 @@ def check_backups(host: Host) -> list[Trouble]:
         troubles += _job_troubles(host, jobs, guests)
         troubles += filter(None, (_result_trouble(host, guest, jobs) for guest in guests))
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
-    return [*troubles, *_stale_locks(host), *_test_leftovers(host)]
+    return [*troubles, *_stale_locks(host), *_test_leftovers(host), *_damaged_owners(host)]
 
 
 def job_problems(job: Job) -> list[str]:
@@ -150,6 +152,20 @@ def _test_leftovers(host: Host) -> Iterator[Trouble]:
             f"guest {test.temporary}, from '{test.archive}': pvescheduler tries to remove it every minute"
         )
         yield Trouble(Kind.RESTORE_TEST_LEFTOVER, evidence, ("journalctl -b -u pvescheduler",))
+
+
+def _damaged_owners(host: Host) -> Iterator[Trouble]:
+    if not host.cfs.exists(owners.DIRECTORY):
+        return
+    for vmid, guest in sorted(host.cfs.guests().items()):
+        if guest.node == host.node and owners.DAMAGED in read_periods(host.cfs, vmid):
+            path = f"/etc/pve/{owners.owners_path(vmid)}"
+            commands = (
+                f"pvesm list STORAGE --content backup --vmid {vmid}",
+                f"rm {path}  # after moving away the backups of former guests with this ID",
+            )
+            evidence = f"guest {vmid}: '{path}' cannot be parsed"
+            yield Trouble(Kind.BACKUP_OWNERS_DAMAGED, evidence, commands, f"guest/{vmid}")
 
 
 def _is_held(host: Host, lock: str) -> bool:
