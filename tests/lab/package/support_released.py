@@ -7,6 +7,8 @@ from lab.cluster import wait_api, wait_writable
 from lab.roots.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
 
+VERSIONS = {"824094b": "0.1.0", "d0239d2": "0.3.0", "366af23": "0.4.0"}
+"""The version that each released commit reports."""
 NEW_SOURCE, NEW_LAYER = "/srv/new/src", "/srv/new/layer"
 RELOADED = ("pvedaemon", "pveproxy")
 """As in debian/postinst, which restarts the other daemons and only starts pve-guests-stop."""

@@ -1,25 +1,25 @@
-"""A node of 0.3 and an upgraded one replicate to each other, by dirty bitmaps and by snapshots."""
+"""A node of a release and an upgraded one replicate to each other, by dirty bitmaps and by snapshots."""
 
 import pytest
 
 from lab.storage.btrfs import mount_btrfs
 from tests.lab.package.support_installed import IDLE_VM, has_pattern, write_pattern
-from tests.lab.package.support_released import released_pair, upgrade, version
+from tests.lab.package.support_released import VERSIONS, released_pair, upgrade, version
 from tests.lab.replication.support_replication import sh, wait_for_replica
 from tests.lab.support_warnings import SERVICE_RESTART
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
-@pytest.fixture(scope="module")
-def nodes(laboratories, tmp_path_factory):
-    with released_pair(laboratories, "d0239d2", tmp_path_factory.mktemp("layer")) as lab:
+@pytest.fixture(scope="module", params=["d0239d2", "366af23"])
+def nodes(request, laboratories, tmp_path_factory):
+    with released_pair(laboratories, request.param, tmp_path_factory.mktemp("layer")) as lab:
         old, new = lab.nodes
         for node in lab.nodes:
             mount_btrfs(node, "/mnt/btrfs")
         sh(old, "pvesm add btrfs btrfs --path /mnt/btrfs --content images")
         upgrade(new)
-        assert version(old) == "0.3.0"
+        assert version(old) == VERSIONS[request.param]
         yield old, new
 
 

@@ -6,14 +6,12 @@ The tests share one cluster and run in file order: first with n2 upgraded, then 
 import pytest
 
 from lab import wait_for
-from tests.lab.package.support_released import released_pair, upgrade, version
+from tests.lab.package.support_released import VERSIONS, released_pair, upgrade, version
 from tests.lab.support_warnings import SERVICE_RESTART
 from tests.lab.vms.support_counting import BOOT_SECONDS, create, left_behind
 
 pytestmark = pytest.mark.timeout(1200)  # the first test also forms the cluster and boots three guests
 
-VERSIONS = {"824094b": "0.1.0", "d0239d2": "0.3.0"}
-"""The version that each released commit reports."""
 LEGACY = "824094b"
 """The release that has only the legacy layout."""
 
@@ -30,7 +28,10 @@ done
 """
 
 
-@pytest.fixture(scope="module", params=[LEGACY, pytest.param("d0239d2", marks=pytest.mark.long)])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param(each, marks=() if each == LEGACY else pytest.mark.long) for each in VERSIONS],
+)
 def commit(request):
     return request.param
 

@@ -90,6 +90,7 @@ def test_all_commands_are_looked_at():
         "824094b qm disk move",
         "d0239d2 ha-manager add",
         "d0239d2 pct create",
+        "366af23 pvesm maintain",
     } <= {call.id for call in CALLS}
 
 
@@ -121,7 +122,8 @@ def test_abbreviations_mean_what_they_meant(commit, program):
 @pytest.mark.parametrize(("commit", "program"), WITHOUT_TREE)
 def test_other_programs_list_what_they_listed(commit, program):
     module = f"quorate.cli.{program.replace('-', '_')}"
-    asked = [sys.executable, "-c", f"from {module} import entry; entry()", "--help"]
+    options = ["help", "--verbose"] if HELP[commit][program].startswith("USAGE: vma config") else ["--help"]
+    asked = [sys.executable, "-c", f"from {module} import entry; entry()", *options]
     done = subprocess.run(asked, capture_output=True, text=True, check=False, timeout=60)
     told = done.stdout + done.stderr
     # Subcommands of argparse, pvesh and vma, and options.

@@ -20,11 +20,12 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 _PROGRAMS = """
 create_pmxcfs_db pmxcfs pmxcfs-backup pmxcfs-check pvecm pvedaemon pvenode pveproxy pvereport pvesh pvesm
 pvestatd pveum pveupdate pveversion qm qmeventd quorate-setup ha-manager pct pve-firewall pve-ha-crm
-pve-ha-lrm pve-ha-simulator pveam pveceph pvescheduler pvesr qmrestore vma vzdump watchdog-mux
+pve-ha-lrm pve-ha-simulator pveam pveceph pvescheduler pvesr qmrestore vma vzdump watchdog-mux pve-health
 """
 PROGRAMS = _PROGRAMS.split()
-RUNNABLE = ["quorate.api.openapi", *(RELEASES["d0239d2"] / "runnable.txt").read_text().split()]
-"""The record includes the targets of the earlier releases, except for the one that had moved."""
+_RECORDS = [(directory / "runnable.txt").read_text().split() for directory in [*RELEASES.values()][2:]]
+RUNNABLE = sorted({"quorate.api.openapi"}.union(*_RECORDS))
+"""The records include the targets of the first two releases, except for the one that had moved."""
 
 
 def test_released_programs_are_installed():
