@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import product
 from typing import Final
 from urllib.parse import unquote
 
 from quorate.access.users import escape
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import is_comment, split_lines, split_mark
 from quorate.config.parse_warnings import complain
 from quorate.config.sections import GRAMMAR, SectionFile, SectionType, Warnings, check_sections

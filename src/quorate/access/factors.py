@@ -10,7 +10,6 @@ import hashlib
 import hmac
 import secrets
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.access import factor_layout
@@ -25,6 +24,7 @@ from quorate.access.factor_layout import (
 )
 from quorate.access.totp import TotpError, TotpKey, parse_uri
 from quorate.access.webauthn.credentials import Credential, parse_credential
+from quorate.base.dataclass import dataclass
 
 __all__ = ["KINDS", "RECOVERY", "TOTP", "WEBAUTHN", "Factor", "FactorError", "Factors"]
 

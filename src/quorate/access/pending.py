@@ -9,9 +9,10 @@ import secrets
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 MAX_ENTRIES: Final = 2000
 """Strangers may be able to add one. So the oldest make room, and nobody is refused."""

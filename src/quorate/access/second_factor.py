@@ -6,13 +6,14 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, Final
 
 from quorate.access.factors import RECOVERY, TOTP, WEBAUTHN, Factors
 from quorate.access.webauthn.challenges import LIFETIME, KeyChallenge
 from quorate.access.webauthn.party import WebAuthnError
 from quorate.base.clock import EARLIEST
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 MAX_TOTP_FAILURES: Final = 8

@@ -9,13 +9,13 @@ import base64
 import binascii
 import hmac
 import re
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qs, quote, unquote, urlencode, urlsplit
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 MAX_URI: Final = 2048

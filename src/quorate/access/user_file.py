@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final
@@ -27,6 +26,7 @@ from quorate.access.users import (
     split_token,
     to_line,
 )
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import ENDS, line_end, split_lines, split_mark
 from quorate.schema.formats import split_list
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 from urllib.parse import unquote
 
 from quorate.access.roles import ADMINISTRATOR, BUILTIN_ROLES, NO_ACCESS, PRIVILEGES
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import split_lines, split_mark
 from quorate.schema import parse_boolean
 from quorate.schema.formats import FormatError, check_format, parse_user_id, split_list

@@ -6,10 +6,11 @@ import json
 import re
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
 from quorate.acme.files import DIRECTORY, AcmeError, read_text, write_private
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, file_lock_id
 
 DEFAULT_ACCOUNT: Final = "default"

@@ -9,7 +9,6 @@ import datetime
 import io
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
 from typing import Any, Final
 
 import requests
@@ -22,6 +21,7 @@ from josepy.jwk import JWKRSA
 
 from quorate.acme.accounts import Account
 from quorate.acme.files import AcmeError
+from quorate.base.dataclass import dataclass
 from quorate.base.http_client import FetchError, fetch
 
 REQUEST_SECONDS: Final = 20

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from quorate.acme.accounts import DEFAULT_ACCOUNT, Account, read_account
 from quorate.acme.dns_hooks import require_hook
 from quorate.acme.files import AcmeError, read_text
 from quorate.acme.plugins import DNS, STANDALONE, Plugin, read_plugins
+from quorate.base.dataclass import dataclass
 from quorate.config import node as node_config
 from quorate.config.node import NodeConfig
 from quorate.node.host import Host

@@ -6,10 +6,11 @@ import base64
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from quorate.acme.files import DIRECTORY, AcmeError, read_text, write_private
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, file_lock_id
 from quorate.config.lines import encode
 from quorate.config.sections import SectionFile

@@ -6,7 +6,7 @@ import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,7 @@ from quorate.backup.log import DIRECTORY as LOG_DIRECTORY, TIME_FORMAT, RunLog, 
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.config.backup.options import expand_notes
 from quorate.config.backup.owners import DAMAGED, owners_path

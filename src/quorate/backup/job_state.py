@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, field, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from quorate.base.dataclass import dataclass
 from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.tasks import TaskStore, Upid, UpidError, task_status

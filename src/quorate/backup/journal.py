@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +17,7 @@ from quorate.backup.archives import leftovers
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.job_state import JOURNAL
 from quorate.backup.log import RunLog
+from quorate.base.dataclass import dataclass
 from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.guests.core.config.store import ConfigStore

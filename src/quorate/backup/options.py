@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.backup.archives.retention import Retention
 from quorate.backup.source import BackupError, SourceOptions
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.config.backup.options import DEFAULTS_FILE, OPTIONS, as_text, read_defaults
 from quorate.config.lines import decode

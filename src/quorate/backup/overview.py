@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
 
 from quorate.access.directory import directory_of
 from quorate.backup.job_state import read_state
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.backup.status import read_status
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of

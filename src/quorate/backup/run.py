@@ -7,7 +7,6 @@ import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.access.directory import directory_of
@@ -18,6 +17,7 @@ from quorate.backup.options import Options
 from quorate.backup.restic.guest_backup import RepositoryBackup
 from quorate.backup.source import BackupError
 from quorate.backup.target import Target, open_target
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched

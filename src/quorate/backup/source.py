@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, Protocol
 
 from quorate.backup.errors import BackupError as BackupError
+from quorate.base.dataclass import dataclass
 
 Mode = Literal["snapshot", "suspend", "stop"]
 SourcePhase = Literal["pre-stop", "pre-restart", "post-restart"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from quorate.backup.archives.origin import Store
 from quorate.backup.options import TARGET_KEYS, Options
 from quorate.backup.restic.store import RepositoryStore
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.options import DEFAULTS_FILE, KEEP_ALL, resembles_retention
 from quorate.config.editing_mistakes import detached_lines, detached_message, duplicate_sections
 from quorate.config.lines import decode

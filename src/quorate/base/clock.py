@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 EARLIEST: Final = 1_672_531_200
 """The start of 2023. An earlier time means that the hardware clock has lost its battery."""

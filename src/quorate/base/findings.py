@@ -6,8 +6,9 @@ Only the type and small helpers; each validator lives with what it checks.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum
+
+from quorate.base.dataclass import dataclass
 
 
 class Severity(Enum):

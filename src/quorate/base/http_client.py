@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
 import aiohttp
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.tls_client import client_context
 

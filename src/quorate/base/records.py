@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import sync_directory, write_file
 from quorate.base.errors import QuorateError
 

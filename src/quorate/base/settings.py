@@ -6,8 +6,10 @@ instance.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
+
+from quorate.base.dataclass import dataclass
 
 GROUP = "www-data"
 """Group of everything in the mount, and of pveproxy."""

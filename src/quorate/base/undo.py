@@ -5,8 +5,9 @@ from __future__ import annotations
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError, QuorateError
 
 

@@ -6,10 +6,10 @@ import errno
 import os
 import shutil
 import uuid
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_link
 from quorate.ceph import osds, services
 from quorate.ceph.connection import Ceph, CephError, lvm_rows, run_local

@@ -6,9 +6,9 @@ import errno
 import os
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.ceph import services
 from quorate.ceph.connection import Ceph, CephError, lvm_rows, run_local
 from quorate.ceph.inventory import daemon_nodes, data_directory, is_other_online_node

@@ -12,12 +12,13 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from quorate.base.clock import Clock
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings

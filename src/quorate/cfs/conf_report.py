@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, fields
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 KEY: Final = "corosync-conf"
 """Originals keep what comes under this key, and tell nothing themselves."""

@@ -9,10 +9,11 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import lru_cache
 from typing import Any, Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.cfs import inactive_storages
 from quorate.cfs.client import Cfs, CfsError, Guest, Members

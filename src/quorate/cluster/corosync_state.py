@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report

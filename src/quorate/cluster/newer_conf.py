@@ -9,9 +9,9 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.corosync.conf_changes import mark_of, undone_by
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import cast
 
+from quorate.base.dataclass import dataclass
 from quorate.tasks.steps import Steps
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import DEFAULT_TIMEOUT, Result
 from quorate.cluster.keys import ssh
 from quorate.node.host import Host

@@ -7,9 +7,10 @@ expected votes whenever it reads a node list, so a change may lose the quorum th
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Members
 from quorate.corosync.conf import CorosyncConf
 from quorate.corosync.conf_changes import configured_votes, device_votes, node_votes

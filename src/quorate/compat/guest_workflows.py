@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.bandwidth import Limit
 from quorate.guests.core.cloning import CloneRequest
 from quorate.guests.workflows.clone import clone_guest

@@ -6,9 +6,10 @@ Unknown sections, keys and comments survive; a comment line stays above the sect
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.lines import split_mark
 

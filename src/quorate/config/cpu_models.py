@@ -10,9 +10,9 @@ Values are validated where a VM uses them, like the VM's own.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.sections import SectionFile, section_grammar
 
 PATH: Final = "virtual-guest/cpu-models.conf"

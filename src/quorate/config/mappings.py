@@ -12,10 +12,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.lines import Grammar, Line
 from quorate.config.sections import Section, SectionFile

@@ -7,9 +7,10 @@ may run programs that know them. Who may change them and the lock around that ar
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.keyvalue import KeyValues
 from quorate.schema import Integer, Parameter, PropertyString, String, verify
 

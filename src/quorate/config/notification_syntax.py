@@ -8,9 +8,9 @@ from __future__ import annotations
 import base64
 import re
 import warnings
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.lines import Grammar, Line
 from quorate.config.notification_keys import KINDS, MATCHER, NAME

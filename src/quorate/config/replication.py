@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
+from quorate.base.dataclass import dataclass
 from quorate.config.editing_mistakes import detached_lines, duplicate_sections, intended_key
 from quorate.config.lines import Line, is_comment
 from quorate.config.parse_warnings import complain

@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import Entries, Grammar, Line, is_comment, join_lines, split_lines, split_mark
 from quorate.schema import Boolean, Parameter
 

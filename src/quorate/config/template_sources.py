@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import base64
 import re
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.sections import SectionFile
 
 FILE: Final = "template-sources.cfg"

@@ -6,10 +6,10 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import sync_directory
 from quorate.base.lock import try_lock
 

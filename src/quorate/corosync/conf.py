@@ -9,9 +9,10 @@ import codecs
 import hashlib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.corosync.conf_data import Section, Value, change, data_of
 from quorate.corosync.conf_lines import ConfError, read_blocks
 from quorate.schema.formats import plain_ip

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from quorate.base import findings as reports
+from quorate.base.dataclass import dataclass
 from quorate.base.findings import Report
 from quorate.corosync.conf import ConfError, CorosyncConf, Section, node_links, parse, text_of
 from quorate.corosync.conf_changes import is_two_node

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 _BARE_RETURN: Final = re.compile(r"\r(?!\r*\n|\r*\Z)")

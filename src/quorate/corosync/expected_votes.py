@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.corosync.quorumtool import facts_of, number_of
 

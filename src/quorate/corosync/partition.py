@@ -10,9 +10,9 @@ import os
 import select
 import threading
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.corosync.quorum import NoQuorumProviderError, Quorum
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 _HEAD: Final = re.compile(r"\s*Nodeid\s+Votes\b")
 _ROW: Final = re.compile(r"\s*0x([0-9a-f]{8})\s+(\d+)\b(.*)")

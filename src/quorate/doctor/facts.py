@@ -6,9 +6,10 @@ Facts that could not be collected are None or missing; ``unchecked`` gives the r
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.doctor.problems import Trouble
 
 ACCEPTED_VOLUMES: Final = "/etc/pve/accepted-volumes"

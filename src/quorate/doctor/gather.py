@@ -9,10 +9,11 @@ import os
 import re
 import time
 from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.lock import try_lock
 from quorate.cluster.corosync_state import REMOVED, gather as corosync_state, not_in_force, why_stopped
 from quorate.cluster.joining.joinlocal import ASIDE

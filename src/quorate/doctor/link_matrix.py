@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from quorate.base.dataclass import dataclass
 
 SLOW_MICROSECONDS: Final = 5_000
 """Corosync's maximum latency between nodes."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.cfs.state import VERSION_KEY
 from quorate.cluster.keys import certificates as certs

@@ -7,9 +7,10 @@ import shutil
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Literal, get_args
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.fw.firewall import format_firewall, parse_firewall

@@ -6,9 +6,9 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.ancestry import caller_pid
 from quorate.base.settings import API_PORT
 from quorate.cfs.client import CfsError

@@ -6,10 +6,10 @@ import ipaddress
 import re
 import struct
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.model import ICMP, ICMPV6, TCP, UDP
 from quorate.firewall.compiler.guest_port import PORT_NAME
 

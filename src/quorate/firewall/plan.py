@@ -10,10 +10,11 @@ import gc
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.firewall import parse_firewall
 from quorate.config.fw.model import CLUSTER_FILE, FirewallFile, Level, guest_file, host_file, shown
 from quorate.config.fw.options import WITHOUT_EFFECT, declared_option, is_enabled, option

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import product
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError, raising
 from quorate.config.fw.model import CLUSTER_FILE, DIRECTIONS, ICMP, ICMPV6, Level, Rule, RuleList, guest_file
 from quorate.config.fw.values import parse_icmp_type, parse_network, parse_protocol

@@ -7,9 +7,10 @@ brought the members back twice.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 RECOVERY_SECONDS: Final = 30.0
 """If the members do not return within this time, the rules were not the cause."""

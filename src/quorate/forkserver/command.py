@@ -18,9 +18,9 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.ancestry import run_for
 from quorate.base.process.title import set_command_line
 from quorate.forkserver.attributes import DeclinedError, inherit_from

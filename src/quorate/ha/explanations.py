@@ -6,9 +6,10 @@ The ``status`` texts stay the original's; everything here goes into keys of its 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha import is_managed
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import FENCED, AgentStatus, ManagerStatus, Service

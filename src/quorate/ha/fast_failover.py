@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.waiting import wait_until
 from quorate.cfs.ha_timers import await_standard_timers, read_settings
 from quorate.cluster import conffile

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.corosync.expected_votes import STATUS, Count, parse_status

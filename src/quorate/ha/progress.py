@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha import is_managed
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import STILL_RUNNING, AgentStatus, ManagerStatus, Service

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_state import STILL_RUNNING
 
 FRESH_SECONDS: Final = 30

@@ -8,10 +8,11 @@ from __future__ import annotations
 import time
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.cfs.packed import MAX_VALUE, pack, unpack
 from quorate.health.findings import Finding

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.doctor.checks.table import QUICK, REGULAR, SLOW, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.health.child import Child, Outcome, attempt

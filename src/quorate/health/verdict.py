@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.peers import proxmox_nodes

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import PACKAGE_DIR
 from quorate.forkserver.launcher import PROGRAMS, launcher_script
 

@@ -9,10 +9,11 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.ipc.client import Client
 

@@ -9,10 +9,11 @@ import errno
 import ipaddress
 import socket
 import sys
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING
 
 from quorate.base.clock import Clock
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
 from quorate.base.nodename import node_name
 from quorate.base.process.commands import Runner, run_command

@@ -10,9 +10,9 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.node import usage as node_usage
 from quorate.node.usage import CpuShare, CpuTimes, parse_meminfo

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.node.net.interfaces import PHYSICAL
 from quorate.rrd.layout import NODE, TIME
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.node.sysfs import read_attribute
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from quorate.access.store import USERS
 from quorate.access.users import parse_user_config
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.cfs.client import MAX_FILE_SIZE, Cfs, file_lock_id
 from quorate.config import datacenter

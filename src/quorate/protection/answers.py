@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 from typing import Any, Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.durations import duration_text
 from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.packed import pack, unpack
 from quorate.cfs.peers import proxmox_nodes

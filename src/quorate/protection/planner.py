@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from itertools import count
 from typing import Final, NamedTuple
 
 from quorate.backup.jobs import next_run, read_jobs as read_backup_jobs
 from quorate.backup.overview import Protection, read_protection
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.waiting import wait_until
 from quorate.config.availability.durations import duration_text

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
 
 from quorate.access.users import escape
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, file_lock_id
 from quorate.config.backup.jobs import FILE
 from quorate.config.sections import SectionFile

@@ -9,9 +9,9 @@ import signal
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.failures import Failures
 from quorate.base.notification import tell_ready
 from quorate.base.pidfile import only_one

@@ -6,9 +6,9 @@ A kind's module is imported only once one of its files has content, so an idle s
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.scheduler.planner import Planner
 

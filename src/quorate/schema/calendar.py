@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 import re
 from bisect import bisect_left
-from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 MAX_LENGTH: Final = 256

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import IO, TYPE_CHECKING, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.schema.parameters import NULL, Parameter, Parameters, verified
 from quorate.schema.permissions import ROOT_ONLY, WORLD, Rule
 

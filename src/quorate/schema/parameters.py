@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.schema.formats import FormatError, check_format, split_list
 from quorate.schema.properties import property_parts

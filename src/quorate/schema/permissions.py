@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final, Protocol
+
+from quorate.base.dataclass import dataclass
 
 ROOT: Final = "root@pam"
 """Passes every rule; its API tokens do not."""

@@ -6,11 +6,11 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, Protocol
 
 from quorate.access.keys import is_quorate
 from quorate.access.rotation import rotate_if_due
+from quorate.base.dataclass import dataclass
 from quorate.base.failures import Failures
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 EXTENSION: Final = r"tgz|(?:tar|vma)(?:\.(?:gz|lzo|zst|bz2))?"
 SNAPSHOT_SUFFIX: Final = ".restic"

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from quorate.base.dataclass import dataclass
 
 DEFAULT_MONITOR_PORT: Final = 3300
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.storage_layout import PLACES as PLACES
 from quorate.storage.archive_names import EXTENSION, parse_archive_name, parse_snapshot_name

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping, Set
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.packages import missing_programs
 from quorate.base.process.prober import Answer, Prober, Question
 from quorate.base.records import Record

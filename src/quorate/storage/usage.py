@@ -9,10 +9,11 @@ import contextlib
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.mounttable import unescaped
 from quorate.base.process.prober import Answer, Question
 from quorate.base.settings import Settings

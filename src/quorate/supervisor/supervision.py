@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 START_SECONDS: Final = 120.0
 """A worker that does not serve after so long does not start: two seconds of processor time are needed."""

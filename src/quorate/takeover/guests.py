@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.config import cpu_models, storage
 from quorate.config.availability import ha
 from quorate.config.fw.model import Level

@@ -5,9 +5,9 @@ Only files are read. Proxmox VE's daemon serves /etc/pve; its database must not 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.config.lines import decode
 from quorate.guests.qemu.hardware.machine_type import QemuVersion

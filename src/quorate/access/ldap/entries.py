@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 _PART: Final = re.compile(rb"((?:\\.|[^\\,+])*)([,+]|$)", re.DOTALL)
 _ESCAPE: Final = re.compile(rb"\\([0-9A-Fa-f]{2}|.)", re.DOTALL)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, Final
 
 from quorate.access.changes import ChangeError, check_new_userid
 from quorate.access.ldap.entries import Entry, comparable, first_value
 from quorate.access.ldap.options import LdapError, LdapRealm, SyncOptions
 from quorate.access.users import Group, User, UserConfig, split_token
+from quorate.base.dataclass import dataclass
 from quorate.schema import parse_boolean
 from quorate.schema.formats import FormatError, check_format, parse_user_id
 

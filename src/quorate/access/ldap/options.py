@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from quorate.access.domains import Realm
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.schema import parse_boolean
 from quorate.schema.formats import split_list

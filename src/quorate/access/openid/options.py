@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from quorate.access.domains import Realm
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.schema import parse_boolean
 from quorate.schema.formats import split_list

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import secrets
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Final
 
 from quorate.access.openid.options import OpenIdError
 from quorate.access.pending import PendingStore
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 

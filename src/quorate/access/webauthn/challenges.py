@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import secrets
-from dataclasses import dataclass
 from typing import Final
 
 from quorate.access.webauthn.credentials import decoded, encoded
 from quorate.access.webauthn.party import RelyingParty
+from quorate.base.dataclass import dataclass
 
 LIFETIME: Final = 120
 _TIME_BYTES: Final = 8

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
+
+from quorate.base.dataclass import dataclass
 
 ALGORITHMS: Final = {"ES256": -7, "RS256": -257}
 """What new keys may use: every version of Proxmox VE reads these."""

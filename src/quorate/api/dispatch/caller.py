@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from quorate.access import permissions
 from quorate.access.directory import Directory, directory_of
 from quorate.access.users import UserConfig, normalize_path
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.owners import Period
 from quorate.schema import Context
 

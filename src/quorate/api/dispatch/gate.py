@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from quorate.access.directory import AuthenticationError, Directory
 from quorate.access.keys import KeyFileError
@@ -29,6 +29,7 @@ from quorate.api.http.protocol import (
     merge_parameters,
     one_line,
 )
+from quorate.base.dataclass import dataclass
 from quorate.schema import VERIFICATION_FAILED, ApiError, Operation, verified
 from quorate.schema.permissions import ROOT, WORLD
 

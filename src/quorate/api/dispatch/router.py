@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.schema import ApiError, Operation
 
 REST: Final = frozenset({"volume", "cidr"})

@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, unquote_plus
 
 from quorate.api.http.results import Download, Encoded, Image, Page
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.schema import VERIFICATION_FAILED, ApiError, Array, Operation, Proof, String
 

@@ -9,11 +9,11 @@ import base64
 import binascii
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
 from quorate.api.http.protocol import Refusal
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 VERSION: Final = "13"

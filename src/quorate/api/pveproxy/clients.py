@@ -5,9 +5,9 @@ from __future__ import annotations
 import ipaddress
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 MAX_CONNECTIONS: Final = 500

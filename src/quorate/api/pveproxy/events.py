@@ -13,11 +13,12 @@ import logging
 import time
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quorate.access.directory import AuthenticationError
 from quorate.api.pveproxy.changes import ACCESS, CONFIG, EVERYTHING, Change, Snapshot, compare
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 from quorate.schema import ApiError
 

@@ -13,12 +13,12 @@ import struct
 import termios
 import time
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
 from typing import Final
 
 from quorate.api.http.server import HttpServer
 from quorate.api.pveproxy import clients
 from quorate.api.pveproxy.clients import Held, NoRoomError, admit, client_group
+from quorate.base.dataclass import dataclass
 
 _log = logging.getLogger(__name__)
 

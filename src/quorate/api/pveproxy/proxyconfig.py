@@ -9,9 +9,10 @@ import ipaddress
 import re
 import shlex
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import split_mark
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network

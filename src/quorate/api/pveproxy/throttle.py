@@ -6,8 +6,9 @@ Every failed login takes its caller three seconds besides (`server`).
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 CLIENT_FAILURES: Final = 20
 CLIENT_REFILL_SECONDS: Final = 15.0

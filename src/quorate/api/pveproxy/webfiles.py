@@ -12,11 +12,11 @@ import re
 import stat
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from quorate.api.http.protocol import Answer, Request
+from quorate.base.dataclass import dataclass
 
 _log = logging.getLogger(__name__)
 

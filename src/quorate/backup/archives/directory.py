@@ -11,7 +11,6 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -19,6 +18,7 @@ from quorate.backup.archives.pipes import Stage
 from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.archives.writing import TargetStalledError
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import sync_file
 from quorate.config.backup.owners import Period, former_period
 from quorate.storage import stall

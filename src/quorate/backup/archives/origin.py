@@ -10,11 +10,11 @@ import json
 import re
 import secrets
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.archives.directory import BackupDirectory, Listing
 from quorate.backup.archives.retention import Retention
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.config.backup.status import DIRECTORY, origin_path, parse_status, status_path
 from quorate.storage.archive_names import CHECKSUM, ArchiveName

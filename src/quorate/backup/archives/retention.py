@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.options import PERIODS
 from quorate.storage.archive_names import ArchiveName
 

@@ -12,12 +12,12 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from quorate.backup.archives.pipes import Stage, Throttle
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 from quorate.storage import stall
 from quorate.storage.transfer.streams import enlarge_pipe
 

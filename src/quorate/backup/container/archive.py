@@ -8,10 +8,10 @@ from __future__ import annotations
 import posixpath
 import tarfile
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final, Protocol
 
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 
 CONFIG: Final = "./etc/vzdump/pct.conf"
 FIREWALL: Final = "./etc/vzdump/pct.fw"

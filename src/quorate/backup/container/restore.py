@@ -6,7 +6,7 @@ import os
 import threading
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from decimal import Decimal
 from pathlib import Path
 from typing import Final, Protocol
@@ -22,6 +22,7 @@ from quorate.backup.restoring import (
     replacing_firewall,
 )
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode

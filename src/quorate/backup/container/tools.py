@@ -10,13 +10,13 @@ import select
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from quorate.backup.archives.pipes import Stage
 from quorate.backup.container.archive import CONFIG, FIREWALL
 from quorate.backup.source import BackupError, Log, Sink, SourceOptions
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.lxc.config.idmap import IdMap
 from quorate.guests.lxc.config.options import ROOTFS, MountPoint

@@ -7,7 +7,6 @@ import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from functools import partial
 from tarfile import TarError
 from typing import IO, Final, Literal
@@ -18,6 +17,7 @@ from quorate.backup.files.browser import Browser, Entry, Parts
 from quorate.backup.files.container import ContainerBrowser
 from quorate.backup.files.vm import VmBrowser
 from quorate.backup.restic.store import StoredBackup
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.process.commands import start
 from quorate.storage.stall import kill_process

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
@@ -14,6 +13,7 @@ from quorate.backup.errors import BackupError
 from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restore_test.isolation import isolated_container, isolated_vm
 from quorate.backup.vm import restore as vm_restore
+from quorate.base.dataclass import dataclass
 from quorate.base.waiting import wait_until
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.config.comparison import Refusal

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -20,6 +19,7 @@ from quorate.backup.restore_test.cleanup import clean_up
 from quorate.backup.restore_test.guest_types import TYPES, Copy
 from quorate.backup.source import VolumeChoice
 from quorate.backup.status import MAX_ERROR
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError, raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched

@@ -5,7 +5,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -18,6 +18,7 @@ from quorate.backup.vm.replacement import Replacement, replaceable_config
 from quorate.backup.vm.volume_writer import Write, open_volume
 from quorate.backup.vma.layout import Header
 from quorate.backup.vma.reader import read_extents, read_header
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.bandwidth import Limit, copy_speed

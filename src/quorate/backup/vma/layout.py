@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from quorate.backup.errors import BackupError
+from quorate.base.dataclass import dataclass
 
 MAGIC: Final = b"VMA\0"
 EXTENT_MAGIC: Final = b"VMAE"

@@ -8,9 +8,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import IO, Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 DEFAULT_TIMEOUT: Final = 30.0

@@ -14,9 +14,10 @@ import subprocess
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import IO, Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import COMMAND_PATH
 
 WAIT_SECONDS: Final = 2.0

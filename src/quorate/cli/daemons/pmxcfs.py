@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import NoReturn
 
 from quorate.base import compiled
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.cli.framework.completion import complete_arguments, print_completions, split_at_cursor
 from quorate.cli.framework.known_names import KnownNames

@@ -6,8 +6,9 @@ import re
 import shutil
 import unicodedata
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final, TextIO
+
+from quorate.base.dataclass import dataclass
 
 NARROWEST: Final = 12
 """Minimum column width; a table with narrower columns is harder to read than a list."""

@@ -10,10 +10,11 @@ import re
 import sys
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Mapping, Set
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command, CommandFailed

@@ -13,9 +13,10 @@ import ipaddress
 import json
 import zlib
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 PREFIX: Final = "QUORATE1."

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from quorate.base import findings
+from quorate.base.dataclass import dataclass
 from quorate.base.findings import Report
 
 LATENCY_SECONDS: Final = 0.005

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-from dataclasses import dataclass
 from typing import Final
 
 from cryptography import x509
@@ -12,6 +11,7 @@ from cryptography.x509.oid import NameOID
 
 from quorate.access.clocks import is_clock_agreed, other_clocks
 from quorate.base.clock import EARLIEST
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
 from quorate.cluster.api_reload import reload_api
 from quorate.cluster.keys import certificates as certs

@@ -9,9 +9,10 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.corosync.conf import CorosyncConf, Section, node_links
 from quorate.corosync.conf_changes import configured_votes
 

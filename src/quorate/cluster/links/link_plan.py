@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import combinations
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cluster.links.link_move import Move, noting, options_of, under_way
 from quorate.corosync.conf import CorosyncConf, Section, node_links
 from quorate.corosync.conf_verify import MAX_LINKS

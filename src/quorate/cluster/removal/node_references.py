@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from quorate.access.user_file import move_rule, rule_below
+from quorate.base.dataclass import dataclass
 from quorate.cluster.keys.ssh import is_host_line_of
 from quorate.config import mappings, notifications
 from quorate.config.lines import split_lines, split_mark

@@ -12,9 +12,10 @@ import json
 import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, TypeAlias
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import Problem
 from quorate.config.lines import line_end, split_lines, split_mark
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 from typing import Final
 from urllib.parse import unquote
 
+from quorate.base.dataclass import dataclass
 from quorate.config.editing_mistakes import intended_key
 from quorate.config.lines import Grammar, Line, is_comment
 from quorate.config.sections import Section, SectionFile, SectionType, Warnings, section_grammar

@@ -6,9 +6,11 @@ Keys that the original does not have are marked "ours". Its daemons ignore them,
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import IntEnum
 from typing import Any, Final, Literal, get_args
+
+from quorate.base.dataclass import dataclass
 
 MAX_FILE_SIZE: Final = 1024 * 1024
 """pmxcfs refuses larger files."""

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any, Final
+
+from quorate.base.dataclass import dataclass
 
 SETTINGS_FILE: Final = "ha/fast-failover.json"
 TIMERS_DIRECTORY: Final = "ha/timers"

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.options import KEEP_ALL, OPTIONS, as_text, resembles_retention
 from quorate.config.backup.restore_test import DEFAULT_TIMEOUT
 from quorate.config.editing_mistakes import detached_lines, detached_message, duplicate_sections, intended_key

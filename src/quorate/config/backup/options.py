@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.editing_mistakes import first_word, intended_key
 from quorate.config.lines import is_comment, split_lines, split_mark
 from quorate.schema import Array, Boolean, Integer, Parameter, PropertyString, String

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 DIRECTORY: Final = "backup-owners"
 VERSION: Final = 1

@@ -6,9 +6,10 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.status import DIRECTORY
 
 VERSION: Final = 1

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.backup.status import DIRECTORY
 
 VERSION: Final = 1

@@ -6,8 +6,10 @@ Only the node that owns the guest writes the file. Any node can read it, even wh
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 DIRECTORY: Final = "backup-status"
 VERSION: Final = 1

@@ -6,9 +6,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Final, NamedTuple
+
+from quorate.base.dataclass import dataclass
 
 CLUSTER_FILE: Final = "firewall/cluster.fw"
 LOG_LEVELS: Final = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug", "nolog")

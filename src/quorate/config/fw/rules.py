@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.macros import MACRO_NAMES, MACROS
 from quorate.config.fw.model import (
     ACTIONS,

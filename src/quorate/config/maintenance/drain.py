@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Any
 
+from quorate.base.dataclass import dataclass
 from quorate.config.maintenance.fields import from_values, parse_object
 
 

@@ -5,10 +5,11 @@ The update replaces the code that reads this record, so every level keeps unknow
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.maintenance.fields import from_values, parse_object
 
 FILE: Final = "priv/upgrade.json"

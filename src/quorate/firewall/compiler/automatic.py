@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.model import (
     ICMP,
     ICMPV6,

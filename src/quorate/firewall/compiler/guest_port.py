@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final, Self
 
+from quorate.base.dataclass import dataclass
 from quorate.schema.parameters import parse_boolean
 from quorate.schema.properties import properties
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.model import Ranges
 from quorate.firewall.compiler.ruleset import TABLE, Match, NftRule, Table, Verdict
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.model import TCP, Ranges, Rule, merge
 
 TABLE: Final = "quorate"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.fw.model import ICMP, ICMPV6, Network, shown
 from quorate.firewall.compiler.guest_port import GuestPort
 from quorate.firewall.compiler.nft_text import format_rule

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.bandwidth import Limit

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Literal, Protocol
+
+from quorate.base.dataclass import dataclass
 
 if TYPE_CHECKING:
     from quorate.config.guest import GuestFile

@@ -11,10 +11,10 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, start
 from quorate.base.process.waiting import wait_for_end
 from quorate.guests.core.errors import GuestError

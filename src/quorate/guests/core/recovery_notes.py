@@ -8,10 +8,11 @@ All functions raise CfsError.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 
 DIRECTORY: Final = "ha/recovered"

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues

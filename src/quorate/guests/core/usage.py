@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizing import GuestConf
 from quorate.node.usage import Pressure, Space, Traffic, parse_net_dev, pressure_columns
 from quorate.rrd.layout import GUEST, TIME

@@ -9,10 +9,10 @@ import os
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.packages import install_advice, missing_programs
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues

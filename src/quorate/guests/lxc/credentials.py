@@ -9,10 +9,11 @@ import secrets
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from quorate.access.crypt import CryptError, hash_password
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
 from quorate.guests.core.config.ssh_keys import check_public_keys

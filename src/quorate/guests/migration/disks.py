@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.config.guest import LOST_SNAPSHOT, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues

@@ -6,10 +6,10 @@ It always terminates: each guest is tried once, and is either moved or stays wit
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final, Protocol
 
 from quorate.base.clock import Clock
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.power import Job
 from quorate.guests.core.startup import LocalGuest

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.migration.disks import Disk, Plan, check, target_of
 from quorate.guests.migration.protocol import MigrationError

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from pathlib import Path
 from typing import Any, Final, Self
 
+from quorate.base.dataclass import dataclass
 from quorate.base.records import Record as RecordFile
 from quorate.base.settings import Settings
 from quorate.guests.migration.incoming import Stage

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from quorate.base.dataclass import dataclass
 from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host
 from quorate.storage.driver import REPLICATION_PREFIX, Feature, Transfer

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core import templates

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import path_of
 from quorate.config.replication import Job
 from quorate.guests.core.replicas import plan

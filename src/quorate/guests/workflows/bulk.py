@@ -6,11 +6,12 @@ No I/O: guest control, the clock, quorum and output are injected.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Final
 
 from quorate.base.clock import Clock
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.power import GuestPower, Job

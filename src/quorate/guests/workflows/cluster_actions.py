@@ -10,12 +10,12 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from tempfile import TemporaryFile
 from typing import IO, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, own_command, start
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.core.errors import GuestError

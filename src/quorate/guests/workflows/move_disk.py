@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, is_disconnect

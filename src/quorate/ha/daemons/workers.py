@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import os
 import signal
-from dataclasses import dataclass
 from typing import Final, NoReturn
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.fork import fork_child
 from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.daemons.jobs import immediate_result, run_job

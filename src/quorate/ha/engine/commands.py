@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_commands import cancelled_kinds, cancelled_positions
 from quorate.config.availability.ha_state import MOVING, CommandOutcome, Disarm, Service
 from quorate.ha.engine.disarm import arm

@@ -7,9 +7,9 @@ pause or kill a daemon between any two. An effect that fails raises `EffectError
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_state import AgentStatus, ExitCode, ManagerStatus
 from quorate.config.availability.ha_timers import (

@@ -7,9 +7,10 @@ recover its guests without waiting for the watchdog. A failure proves nothing, a
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.ha.engine.effects import (
     MANAGER_LOCK,
     AcquireLock,

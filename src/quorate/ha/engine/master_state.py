@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import RequestedState, Resource
 from quorate.config.availability.ha_state import JobResult, ManagerStatus, Service, ServiceState
 from quorate.ha.engine.effects import EffectError, Report, RequestStopped, Steps

@@ -5,8 +5,10 @@ With all switches off it takes the original's decisions. docs/spec/ha.md describ
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

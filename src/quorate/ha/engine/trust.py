@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.ha.engine.view import QuorumTrust
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import AgentStatus, ManagerStatus
 from quorate.config.availability.ha_timers import FastSettings, LockTimers

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from itertools import count
 from typing import Any, Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_state import MOVING, AgentStatus, ManagerStatus, Service
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm

@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.config.availability.fence import AGENT_NAME, Options, is_secret, option_name

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import is_temporary
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.availability.fence import POWERED_OFF_DIR

@@ -6,8 +6,9 @@ import copy
 import hashlib
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.ha_store import HA_LOCK

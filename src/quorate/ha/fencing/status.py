@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.config.availability.fence import FENCE_FILE, Connection, Device, FenceConfig, is_secret
 from quorate.config.availability.ha_model import HaSettings

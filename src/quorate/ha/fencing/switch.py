@@ -10,10 +10,11 @@ import sys
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, Result, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.corosync.conf import ConfError, parse, text_of
 from quorate.corosync.conf_changes import device_votes, is_two_node, node_votes

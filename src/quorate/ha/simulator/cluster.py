@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 from itertools import count
 from typing import Any, Final, Literal, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_state import AgentStatus, ManagerStatus
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm

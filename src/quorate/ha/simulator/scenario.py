@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final, get_args
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_model import (
     Group,

@@ -7,8 +7,9 @@ begins with `GREETING` sends lines instead, which carry the time from which its 
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 CLIENT_TIMEOUT: Final = 60.0
 MIN_CLIENT_TIMEOUT: Final = 50.0

@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import syslog
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError

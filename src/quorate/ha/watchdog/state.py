@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, field, fields
 from pathlib import Path
 from typing import Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
 from quorate.base.records import Record

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.node.apt.parsers import Upgrade, parse_removals, parse_simulation, parse_unconfigured
 
 _ESSENTIAL: Final = re.compile(r"quorate|corosync(-qdevice)?|qemu-system-x86|qemu-utils|lxc|ceph-(mon|osd)")

@@ -6,9 +6,9 @@ Everything raises CommandError.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, Runner
 from quorate.node.apt.parsers import Stanza, Upgrade, parse_origins, parse_simulation, parse_stanzas
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
+
+from quorate.base.dataclass import dataclass
 
 _FIELD: Final = re.compile(r"([!-9;-~]+)\s*:(.*)")
 _INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILINE)

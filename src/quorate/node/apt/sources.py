@@ -6,9 +6,10 @@ import codecs
 import hashlib
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.node.apt.parsers import Stanza, parse_stanzas
 

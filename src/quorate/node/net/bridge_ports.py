@@ -9,10 +9,10 @@ import hashlib
 import math
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError
 from quorate.node.host import Host
 from quorate.node.net.vlan_bridges import BridgeError, disable_ipv6, ensure_vlan_bridge, vlan_bridge_name

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 FAMILIES: Final = ("inet", "inet6")
 ADDRESSES: Final = ("address", "netmask", "broadcast", "network", "gateway")

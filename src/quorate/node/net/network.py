@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
 from quorate.config.lines import decode, encode
 from quorate.node.files import HostFileError, digest_of, editable, read_file, replace_file

@@ -9,8 +9,10 @@ import socket
 import struct
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 COUNT: Final = 10
 INTERVAL_SECONDS: Final = 0.02

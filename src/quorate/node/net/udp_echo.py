@@ -12,10 +12,11 @@ import socket
 import threading
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import TracebackType
 from typing import Final, Self
 
+from quorate.base.dataclass import dataclass
 from quorate.node.net.ping import Echoes
 from quorate.schema.formats import is_ip
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.config.lines import decode, encode
 from quorate.node.files import HostFileError, changing, read_file
 from quorate.node.host import AddressError, Host

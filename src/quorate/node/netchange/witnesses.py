@@ -7,9 +7,9 @@ import socket
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.node.host import Host
 from quorate.node.net.ping import Target, ping
 

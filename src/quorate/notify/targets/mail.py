@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import html
 import socket
-from dataclasses import dataclass
 from email.charset import QP, Charset
 from email.header import Header
 from email.mime.multipart import MIMEMultipart
@@ -12,6 +11,7 @@ from email.mime.nonmultipart import MIMENonMultipart
 from email.utils import formataddr, formatdate, make_msgid
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.notifications import Entry
 from quorate.notify.event import DeliveryError, Event
 from quorate.notify.store import Environment

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from quorate.base.dataclass import dataclass
 from quorate.corosync.conf import config_version
 
 

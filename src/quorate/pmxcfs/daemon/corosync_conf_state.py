@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.conf_report import Report
 
 

@@ -12,10 +12,11 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.cfs.conf_report import Report

@@ -7,7 +7,8 @@ that has the latest changes.
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import dataclass
+
+from quorate.base.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.corosync.address import Address
 from quorate.pmxcfs.base.wire import MessageType

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import deque
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.corosync.address import Address
 
 

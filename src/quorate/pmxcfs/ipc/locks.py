@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.ipc.codec import REQUEST_BYTES
 from quorate.ipc.operations import LOCK_CHECKSUM_BYTES, LockState
 from quorate.pmxcfs.base.wire import FsOp, Unlock

@@ -6,9 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.corosync.member_name import member_name
 from quorate.pmxcfs.dfsm.copies import Voters

@@ -11,10 +11,11 @@ import shutil
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import start
 from quorate.base.settings import Settings
 from quorate.node.apt.debian_mirror import format_sources, select_mirrors

@@ -9,11 +9,11 @@ import re
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import urljoin
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.config import datacenter
 from quorate.config.lines import decode

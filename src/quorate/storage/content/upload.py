@@ -14,10 +14,10 @@ import shutil
 import tempfile
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import sync_directory
 from quorate.storage.content.ova import list_members
 from quorate.storage.images import HEAD_SIZE, reference_in_header

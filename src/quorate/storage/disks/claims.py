@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode

@@ -7,10 +7,11 @@ import os
 import re
 import stat
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.storage.names import StorageError
 from quorate.storage.tools import run_tool
 

@@ -6,10 +6,10 @@ import configparser
 import contextlib
 import uuid
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.node.host import Host
 from quorate.storage.disks.devices import Device, device_number

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.node.host import Host
 from quorate.storage.disks.devices import Device, find_device
 from quorate.storage.disks.inventory import MAX_NAMED, check_idle, check_unused, disk_lock

@@ -6,9 +6,9 @@ import json
 import time
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.storage.disks.devices import Device
 from quorate.storage.names import StorageError
 from quorate.storage.tools import run_tool

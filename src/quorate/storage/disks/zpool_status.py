@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 _FIELD: Final = re.compile(r" *([a-z]+): ?(.*)")
 _COUNTERS: Final = ("read", "write", "cksum")

@@ -11,9 +11,10 @@ import re
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.storage.replicas.clusters import Range
 

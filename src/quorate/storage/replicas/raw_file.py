@@ -9,10 +9,10 @@ import os
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.syscalls import libc
 from quorate.storage.replicas.clusters import Range
 

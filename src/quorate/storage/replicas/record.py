@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.storage.replicas.clusters import Ranges, decode_ranges, encode_ranges
 
 VERSION: Final = 1

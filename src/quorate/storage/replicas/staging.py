@@ -12,10 +12,10 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.records import Record
 from quorate.storage.replicas import clusters, ext4
 from quorate.storage.replicas.clusters import CLUSTER, Range, Ranges

@@ -6,9 +6,10 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.log import record
 from quorate.config.fw.model import (
     CLUSTER_FILE,

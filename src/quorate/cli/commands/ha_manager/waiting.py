@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import CommandFailed
 from quorate.config.availability.ha import COMMANDS_FILE

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.schema import Boolean, Integer, Number, Parameter, PropertyString, String
 from quorate.schema.properties import property_parts
 

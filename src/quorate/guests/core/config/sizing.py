@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import DRIVES, GuestFile, is_true
 from quorate.guests.core.config.sizes import parse_size
 from quorate.schema.formats import split_list

@@ -10,10 +10,10 @@ import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError, raising
 from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings

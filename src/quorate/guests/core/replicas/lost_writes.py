@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import path_of
 from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.lost_expiry import schedule_expiry

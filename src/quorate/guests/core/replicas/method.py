@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Final, Literal, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.core.replicas.errors import ReplicationError as ReplicationError
 from quorate.node.host import Host

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.replication import Job
 from quorate.schema.calendar import CalendarError, parse_schedule
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.cfs.peers import proxmox_nodes
 from quorate.config.replication import Job

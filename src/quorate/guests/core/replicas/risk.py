@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.config.availability import ha
 from quorate.config.lines import decode

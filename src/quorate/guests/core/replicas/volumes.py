@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.reader import ConfigReader
 from quorate.guests.core.replicas.entries import entries

@@ -7,8 +7,7 @@ unused disk of exactly one guest, and the other guest has at most an entry for a
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.config.guest import GuestFile

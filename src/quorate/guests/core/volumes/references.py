@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError, Guest
 from quorate.config.guest import DIRECTORIES, LOST_SNAPSHOT, PENDING, GuestFile, path_of
 from quorate.config.lines import decode

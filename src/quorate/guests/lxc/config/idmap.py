@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import combinations
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.lxc.config.options import is_unprivileged, raw_entries
 

@@ -6,9 +6,10 @@ import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.lxc.config import limits, options

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum
 from typing import Final, Self
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError

@@ -13,10 +13,10 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.records import Record
 from quorate.base.settings import Settings

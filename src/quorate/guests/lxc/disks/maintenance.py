@@ -7,10 +7,10 @@ import fcntl
 import os
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.core.config.store import ConfigStore

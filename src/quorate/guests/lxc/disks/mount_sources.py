@@ -12,11 +12,11 @@ import stat
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.guests.core import recovery_notes

@@ -10,8 +10,10 @@ import errno
 import os
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 LARGE_FILE: Final = 32 << 20
 """Bytes from which a file is updated in place: a second copy would cost time, and might not fit."""

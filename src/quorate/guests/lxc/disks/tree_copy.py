@@ -12,10 +12,10 @@ import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from tempfile import TemporaryFile
 from typing import IO, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import MountPoint

@@ -20,10 +20,10 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.base.process.fork import fork_child
 from quorate.base.process.syscalls import call_libc

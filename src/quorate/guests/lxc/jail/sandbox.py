@@ -14,10 +14,10 @@ import signal
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.fork import fork_child
 from quorate.base.settings import Settings
 from quorate.guests.lxc.jail import mount_calls

@@ -8,10 +8,10 @@ import select
 import shutil
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.packages import PACKAGES
 from quorate.base.process.commands import COMMAND_PATH

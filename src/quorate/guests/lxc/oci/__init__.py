@@ -6,9 +6,9 @@ import hashlib
 import mmap
 import os
 from contextlib import ExitStack
-from dataclasses import dataclass
 from functools import partial
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.jail.confined import KILL_TIMEOUT, TIMEOUT, jailed, printable, run_confined

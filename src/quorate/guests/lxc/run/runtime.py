@@ -6,10 +6,10 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError

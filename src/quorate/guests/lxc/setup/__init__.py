@@ -9,10 +9,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config import options
 from quorate.guests.lxc.config.idmap import IdMap

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.lxc.setup.files import SetupError, Tree, split_lines
 
 NEWEST: Final = (9999,)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.lxc.setup import gettys, names, network
 from quorate.guests.lxc.setup.files import Tree
 from quorate.guests.lxc.setup.identity import renew_snakeoil_key

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Literal
+
+from quorate.base.dataclass import dataclass
 
 _LINK_LOCAL: Final = ipaddress.ip_network("fe80::/10")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import MigrationOptions

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quorate.access.directory import directory_of
+from quorate.base.dataclass import dataclass
 from quorate.cfs.state import cluster_state_of
 from quorate.config.backup.jobs import FILE as JOBS_FILE, parse_jobs
 from quorate.config.guest import LOST_SNAPSHOT, GuestFile

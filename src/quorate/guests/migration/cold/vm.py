@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.volumes.deletion import delete_volume

@@ -6,10 +6,11 @@ Determined from its config and storage.cfg, without I/O on the storages.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum, auto
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import UNUSED, MountPoint, mount_points

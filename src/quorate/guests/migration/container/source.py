@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed

@@ -6,9 +6,10 @@ Everything raises MigrationError.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.cluster.remote import Remote as RemoteNode
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.lxc.disks import volumes

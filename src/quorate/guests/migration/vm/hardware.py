@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing

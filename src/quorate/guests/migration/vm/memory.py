@@ -7,9 +7,10 @@ that does not help, the migration fails with that reason, and the guest continue
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.bandwidth import allowed_speed as allowed_speed
 from quorate.guests.core.config.sizes import render_bytes as render_bytes
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.config.guest import GuestFile
 from quorate.config.mappings import Mappings

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.config.replication import Job
 from quorate.guests.core.replicas.errors import ReplicationError

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
 from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.migration.copy import copy_disk

@@ -6,9 +6,10 @@ import contextlib
 import shlex
 import signal
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core import recovery_notes
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.disks import disks_of, storages_of

@@ -6,9 +6,9 @@ import base64
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.guests.qemu.agent.channel import RESPONSE_SECONDS, AgentChannel
 from quorate.guests.qemu.agent.protocol import AgentError, AgentSilentError, InvalidResponseError

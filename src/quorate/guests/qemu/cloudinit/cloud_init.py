@@ -11,11 +11,12 @@ import hashlib
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import ip_interface
 from typing import Final
 from urllib.parse import unquote
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.guests.qemu.config.drives import Nic, nics
 from quorate.guests.qemu.hardware.machine_type import windows_level

@@ -9,9 +9,10 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.qemu.cloudinit.cloud_init import KEYS, Surroundings, instance_id
 from quorate.guests.qemu.config.drives import nics
 from quorate.guests.qemu.hardware.machine_type import created_by_release

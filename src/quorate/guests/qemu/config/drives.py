@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Self, TypeVar
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import DRIVES as DRIVES, is_true
 from quorate.guests.core.config.sizes import UNITS
 from quorate.guests.core.guest import GuestVolume

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode

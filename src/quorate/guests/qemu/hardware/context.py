@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.cpu_models import CustomModel
 from quorate.config.guest import is_true

@@ -6,8 +6,9 @@ Property values are unescaped; rendering doubles their commas. A value of None l
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.qemu.disks.volume_access import escaped
 
 Value = str | int | bool | None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.schema.properties import properties
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizing import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.cpu import cpu_argument

@@ -8,9 +8,10 @@ pending first, then journaled, then made in QEMU, and only then moved to the cur
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError, raising
 from quorate.config.guest import GuestFile
 from quorate.guests.qemu.config.changes import apply_partly, apply_pending, coming

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 BOOT_INDEX: Final = "bootindex"
 NO_BOOT: Final = -1

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.config.guest import is_true
 from quorate.guests.core.config.sizing import DEFAULT_MEMORY, MIB, default_value

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError, raising
 from quorate.guests.qemu.config.drives import DRIVES, NICS
 from quorate.guests.qemu.importing.ovf_systems import guess_ostype

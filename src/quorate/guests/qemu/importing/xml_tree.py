@@ -6,10 +6,11 @@ Namespace prefixes are dropped: exporters disagree on the namespaces of OVF, but
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 from xml.parsers import expat
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 
 MAX_BYTES: Final = 4 << 20

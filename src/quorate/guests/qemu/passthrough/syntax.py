@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.mappings import DEVICE_ID, PCI_ADDRESSES, USB_PORT, Kind, pci_addresses
 from quorate.schema import Boolean, PropertyString, String
 

@@ -11,9 +11,9 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
 from quorate.guests.qemu.qmp.monitor_protocol import BalloonConversation, Conversation, MonitorUsage, QmpError

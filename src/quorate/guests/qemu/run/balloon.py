@@ -7,8 +7,9 @@ while it lacks memory no VM grows. What VMs have above their minimum tends towar
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from quorate.base.dataclass import dataclass
 
 MIB: Final = 1 << 20
 DEFAULT_SHARES: Final = 1000

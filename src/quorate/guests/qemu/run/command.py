@@ -9,9 +9,10 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.guests.qemu.disks.firmware import firmware
 from quorate.guests.qemu.disks.tpm import tpm_device

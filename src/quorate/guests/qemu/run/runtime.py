@@ -6,10 +6,10 @@ import contextlib
 import os
 import signal
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.process.waiting import wait_for_end as wait_for_end
 from quorate.base.settings import Settings
 from quorate.guests.core.usage import is_machine

@@ -9,9 +9,9 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
 from quorate.base.waiting import wait_until
 from quorate.guests.core.config.sizes import size_text

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome, checksum
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import Ranges

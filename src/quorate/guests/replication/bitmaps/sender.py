@@ -9,9 +9,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.storage.replicas import clusters
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges
 from quorate.storage.replicas.journal import MAX_DATA

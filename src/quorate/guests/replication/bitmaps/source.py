@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import BusyError

@@ -9,10 +9,10 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.replicas.errors import BusyError
 from quorate.node.host import Host
 from quorate.storage.backends.lvm.thin import LvmThinDriver

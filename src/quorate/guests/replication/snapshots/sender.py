@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.snapshots.model import (
     LOST_PREFIX,

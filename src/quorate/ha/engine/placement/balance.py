@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import accumulate
 from math import fsum, sqrt
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import HaSettings
 from quorate.config.availability.ha_state import Service
 from quorate.ha.engine.placement.schedulers import Usage, configured_cpus, topsis

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import HaConfig, Rule
 from quorate.config.availability.ha_state import ManagerStatus
 from quorate.guests.core.replicas.plan import age_text

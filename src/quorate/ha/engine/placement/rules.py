@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import Group, HaConfig, NodeRule, ResourceRule, Rule
 
 FALLBACK_PRIORITY: Final = -1

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from math import hypot, sqrt
 from typing import Final
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import Scheduler
 from quorate.config.availability.ha_state import Service
 from quorate.ha.engine.view import GuestLoad, Load

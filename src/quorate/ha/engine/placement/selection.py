@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import MappingProxyType
 from typing import Final, Literal
 
+from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import NodeRule
 from quorate.config.availability.ha_state import Service
 from quorate.ha.engine.placement.rules import FALLBACK_PRIORITY, Constraints

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.access import changes as access_changes
@@ -13,6 +12,7 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_owners import record_claim
 from quorate.api.operations.nodes.guest.routes import ROUTES, UPID as UPID
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError
 from quorate.config.availability.ha import resource_id
 from quorate.guests.core.bandwidth import Limit

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from quorate.access import changes as access_changes
@@ -14,6 +14,7 @@ from quorate.api.operations.nodes.guest.backup_owners import record_destroy, rec
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.backup.restore_test.records import screenshot_path
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.config.backup.restore_test import result_path
 from quorate.config.backup.status import origin_path, status_path

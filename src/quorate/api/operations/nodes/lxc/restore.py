@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from quorate.api.dispatch.caller import Caller
@@ -17,6 +17,7 @@ from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privil
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.container.restore import RestoreOptions, restore_container
 from quorate.backup.source import BackupError
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.comparison import Refusal, with_fallbacks
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create

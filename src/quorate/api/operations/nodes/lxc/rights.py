@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quorate.api.dispatch.caller import Caller
@@ -15,6 +15,7 @@ from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.guest.common import host_of, refusing, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
 from quorate.api.operations.nodes.storage.access import authorize
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.comparison import Refusal, settings_only
 from quorate.guests.lxc.config.catalog import OPTIONS
 from quorate.guests.lxc.config.compared_config import IMAGE_KEYS, RAW, changed_raw_keys

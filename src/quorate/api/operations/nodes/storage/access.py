@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quorate.api.dispatch.caller import Caller
+from quorate.base.dataclass import dataclass
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT, Rights, Rule, Values
 from quorate.storage.access import Access, missing_privilege

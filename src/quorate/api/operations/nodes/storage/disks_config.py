@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.storage.disks import read_storages
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
+from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.storage import Storage
 from quorate.schema import ApiError, Context

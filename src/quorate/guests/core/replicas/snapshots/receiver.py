@@ -7,9 +7,10 @@ last: without it the volumes are one state, and with it they are reverted to a s
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Protocol
 
+from quorate.base.dataclass import dataclass
 from quorate.guests.core.replicas.errors import ReplicationError, SnapshotInTheWayError
 from quorate.guests.core.replicas.snapshots.model import (
     KEEP_ALL,
