@@ -63,6 +63,17 @@ def open_console(
     return Console(user, ticket, port, upid)
 
 
+def why_revoked(settings: Settings, user: str, path: str, privilege: str) -> str | None:
+    """Return why the user may no longer use a console; None if the user may, or if that is unknown."""
+    try:
+        require_rights(directory_of(settings), user, path, [privilege])
+    except AuthenticationError as err:
+        return str(err)
+    except (KeyFileError, OSError):
+        return None  # consoles are needed to repair the cluster file system
+    return None
+
+
 def _work(
     settings: Settings,
     listening: socket.socket,
@@ -81,15 +92,7 @@ def _work(
         _check(settings, login, right, port, "the client's ticket was refused")
         print(f"{wanted.user} is here: {shlex.join(argv)}", flush=True)
 
-    def refusal() -> str | None:
-        try:
-            require_rights(directory_of(settings), wanted.user, right[0], [right[1]])
-        except AuthenticationError as err:
-            return str(err)
-        except (KeyFileError, OSError):
-            return None  # without the cluster file system nobody knows, and shells are what helps then
-        return None
-
+    refusal = partial(why_revoked, settings, wanted.user, *right)
     set_process_name(PROCESS_NAME)
     syslog.syslog(syslog.LOG_INFO, f"starting {PROCESS_NAME} {upid}")
     print(f"waiting for {wanted.user} at port {port}", flush=True)

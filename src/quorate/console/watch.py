@@ -23,9 +23,13 @@ Refusal = Callable[[], str | None]
 
 class Watch:
     """Asks ``refusal`` until it has an answer or the block ends. ``fd`` becomes readable with the answer,
-    which is then in ``reason``. The end of the block does not wait for a question that hangs."""
+    which is then in ``reason``. The end of the block does not wait for a question that hangs.
 
-    def __init__(self, refusal: Refusal) -> None:
+    ``on_refusal`` is called in the thread, never after the end of the block, and must not block.
+    """
+
+    def __init__(self, refusal: Refusal, on_refusal: Callable[[], None] = lambda: None) -> None:
+        self._on_refusal = on_refusal
         self._refusal = refusal
         self._over = threading.Event()
         self._lock = threading.Lock()
@@ -59,4 +63,5 @@ class Watch:
             with self._lock, suppress(OSError):
                 if self.fd >= 0:
                     os.eventfd_write(self.fd, 1)
+                    self._on_refusal()
             return

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime
+import socket
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +14,8 @@ from quorate.access.tickets import TicketError
 from quorate.api.operations.nodes.qemu import console
 from quorate.cfs.client import Cfs
 from quorate.cluster.keys.certificates import new_ca, new_key
-from quorate.console import display, session
+from quorate.console import display, session, watch
+from quorate.console.server import ConsoleError
 from quorate.schema import ApiError
 from quorate.tasks import Upid
 from tests.support.cluster.members import MEMBERS
@@ -115,3 +118,25 @@ def test_a_key_that_qemu_does_not_know_is_an_error(
     world.call(operation, node="n1", vmid="100", key="ctrl-alt-delete")
     with pytest.raises(ApiError, match="did not get the key 'x1': unknown key"):
         world.call(operation, node="n1", vmid="100", key="x1")
+
+
+@pytest.mark.parametrize("remaining", ["", "user:bob@pve:1:0::::::\n"], ids=["deleted", "no privilege"])
+def test_display_closes_when_its_user_loses_access(world, monkeypatch, remaining):
+    def start(kind, ident, user, work, settings, keep):
+        listening, *others = work.args
+        tasks.append(pool.submit(work.func, listening.dup(), *others, Upid.parse(UPID)))
+
+    tasks = []
+    monkeypatch.setattr(display, "start_worker", start)
+    monkeypatch.setattr(watch, "CHECK_SECONDS", 0.01)
+    (world.mount / "user.cfg").write_text("user:bob@pve:1:0::::::\nacl:1:/vms/101:bob@pve:PVEVMUser:\n")
+    with ThreadPoolExecutor() as pool:
+        argv = ["sh", "-c", "sleep 0.2; cat"]  # answers after several checks
+        opened = display.open_display(world.settings, "bob@pve", "/vms/101", argv, ("vncproxy", "101"))
+        with socket.create_connection((session.LOOPBACK, opened.port), timeout=10) as client:
+            client.sendall(b"x")
+            assert client.recv(1) == b"x"
+            (world.mount / "user.cfg").write_text(remaining)
+            assert client.recv(1) == b""
+            with pytest.raises(ConsoleError, match="no longer allowed"):
+                tasks[0].result(10)
