@@ -16,7 +16,7 @@ from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.fw.firewall import format_firewall, parse_firewall
 from quorate.config.fw.model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
 from quorate.config.fw.options import TRIAL_SECONDS, option
-from quorate.config.fw.rules import REFERENCE
+from quorate.config.fw.rules import REFERENCE, ipset_references
 from quorate.firewall import files
 from quorate.node.host import Host
 
@@ -65,6 +65,7 @@ def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFi
         file, cluster = read_file(host, path)
         names = _names(file)
         yield file, cluster
+        _prune_deleted_ipsets(host, file, cluster)
         text = format_firewall(file)
         changed = parse_firewall(text, file.level, cluster)
         _refuse_new_faults(path, file, changed)
@@ -136,6 +137,28 @@ def _replace_references(file: FirewallFile, kind: Kind, old: str, new: str, *, i
 
 def _names(file: FirewallFile) -> set[tuple[Kind, str]]:
     return {(kind, name) for kind in get_args(Kind) for name in _table(file, kind)}
+
+
+def _prune_deleted_ipsets(host: Host, file: FirewallFile, cluster: FirewallFile) -> None:
+    """Remove the sections of deleted IP sets that no blocking rule needs."""
+    if not (deleted := file.ipsets.keys() - file.live_ipsets.keys()):
+        return
+    needed = _blocking_ipsets(file)
+    if file.level is Level.GUEST:
+        needed -= cluster.ipsets.keys()  # the name now means the cluster's set
+    else:
+        for path in files.dependent_files(host.cfs):
+            text = files.read_text(host.cfs, path)
+            if any(name in text.lower() for name in deleted - needed):
+                needed |= _blocking_ipsets(parse_firewall(text, level_of(path), cluster))
+    for name in deleted - needed:
+        del file.ipsets[name]
+
+
+def _blocking_ipsets(file: FirewallFile) -> set[str]:
+    rules = (rule for rules in (file.rules, *file.groups.values()) for rule in rules.rules)
+    blocking = (rule for rule in rules if rule.enable and rule.fields["action"] != "ACCEPT")
+    return {name.lower() for rule in blocking for _, _, name in ipset_references(rule)}
 
 
 def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> None:

@@ -14,6 +14,7 @@ from itertools import groupby
 from typing import Final
 
 from quorate.config.fw.model import (
+    DELETED_MARK,
     DIRECTIONS,
     MAX_GROUP_NAME,
     MAX_NAME,
@@ -309,6 +310,8 @@ def _resolve_rules(file: FirewallFile, rules: RuleList, level: Level, scope: Sco
 
 
 def _resolve_ipset(file: FirewallFile, ipset: IpSet, scope: Scope) -> None:
+    if ipset.entries:
+        ipset.kept = [line for line in ipset.kept if line != DELETED_MARK]
     plain = parse_plain_addresses(entry.cidr for entry in ipset.entries if not entry.nomatch)
     if len(plain) == len(ipset.entries):
         ipset.addresses = Addresses(merge(zip(plain, plain, strict=True)))

@@ -32,6 +32,8 @@ RULE_OPTIONS: Final = {
     "icmp-type": "icmp-type",
 }
 """A rule's fields and their flags, in the order in which they are written."""
+DELETED_MARK: Final = "# deleted, but still named by a blocking rule"
+"""In an empty IP set. Without the section, that rule would look mistyped and block every address."""
 ICMP: Final = 1
 TCP: Final = 6
 UDP: Final = 17
@@ -162,6 +164,10 @@ class IpSet:
     addresses: Addresses = field(default_factory=Addresses)
     is_too_large: bool = False
 
+    @property
+    def is_deleted(self) -> bool:
+        return DELETED_MARK in self.kept
+
 
 @dataclass(slots=True)
 class FirewallFile:
@@ -186,6 +192,11 @@ class FirewallFile:
     stray: list[Rule] = field(default_factory=list)
     problems: list[Problem] = field(default_factory=list)
     assumed_ipsets: dict[str, IpSet] = field(default_factory=dict)
+
+    @property
+    def live_ipsets(self) -> dict[str, IpSet]:
+        """The IP sets that are not marked as deleted."""
+        return {name: ipset for name, ipset in self.ipsets.items() if not ipset.is_deleted}
 
     @property
     def is_safe(self) -> bool:

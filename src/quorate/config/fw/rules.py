@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final, TypeVar
 
@@ -145,6 +145,16 @@ def resolve_rule(rule: Rule, level: Level, scope: Scope) -> None:
         rule.dest = _resolve_addresses(rule, "dest", scope)
     if errors and rule.enable and not (kind == "forward" and level is Level.GUEST):
         rule.blocks = blocked_directions(rule.text)
+    for key, prefix, name in ipset_references(rule):
+        if (ipset := scope.ipset(prefix, name)) is not None and ipset.is_deleted:
+            errors[key] = f"no such ipset '{name}'"  # it was empty, so skipping the rule opens nothing
+
+
+def ipset_references(rule: Rule) -> Iterator[tuple[str, str | None, str]]:
+    """Yield the field, prefix and name of each IP set that a rule uses."""
+    for key in ("source", "dest"):
+        if (text := rule.fields.get(key, "")).startswith("+") and (match := REFERENCE.fullmatch(text)):
+            yield key, match[2], match[3]
 
 
 def _resolve_interface(rule: Rule, level: Level) -> None:

@@ -325,3 +325,48 @@ def test_change_joins_a_pending_trial_only_with_force(api, remote, node):
     node.now += 61
     api("POST", f"{CLUSTER}/rules", type="out", action="DROP")
     assert len(api("GET", f"{CLUSTER}/rules")) == 1
+
+
+@pytest.mark.parametrize(("owner", "base"), [(CLUSTER, CLUSTER), (CLUSTER, HOST), (CLUSTER, VM), (VM, VM)])
+def test_block_list_in_use_is_replaced_by_deleting_and_creating_it(api, node, owner, base):
+    def verdicts():
+        receiver = "vm100" if base == VM else "host"
+        return [node.verdict(receiver=receiver, source=each, dport=80) for each in (REMOTE, "203.0.113.6")]
+
+    for path in (CLUSTER_FW, "firewall/100.fw"):
+        node.write(path, f"{ENABLED}policy_in: ACCEPT\n")
+    rule, blocked = (
+        {"type": "in", "action": "DROP", "source": "+Blocked", "enable": 1},
+        f"{owner}/ipset/blocked",
+    )
+    api("POST", f"{owner}/ipset", name="blocked", comment="old")
+    api("POST", blocked, cidr=REMOTE)
+    api("POST", f"{base}/rules", **rule)
+    assert "faulty" in refusal(api, "DELETE", blocked, force=1)
+
+    api("DELETE", f"{blocked}/{REMOTE}")
+    api("DELETE", blocked)
+    api("POST", f"{owner}/aliases", name="parallel", cidr=REMOTE)
+    assert verdicts() == ["ACCEPT", "ACCEPT"]
+    assert api("GET", f"{owner}/ipset") == api("GET", f"{owner}/refs", type="ipset") == []
+    assert "no such IPSet" in refusal(api, "GET", blocked)
+    assert "no such ipset" in api("GET", f"{base}/rules")[0]["errors"]["source"]
+    assert "no such ipset" in refusal(api, "POST", f"{base}/rules", **rule)
+
+    api("POST", f"{owner}/ipset", name="blocked")
+    api("POST", blocked, cidr=REMOTE)
+    assert verdicts() == ["DROP", "ACCEPT"]
+    assert "comment" not in api("GET", f"{owner}/ipset")[0]
+
+    api("DELETE", f"{blocked}/{REMOTE}")
+    api("DELETE", blocked)
+    api("DELETE", f"{base}/rules/0")
+    api("DELETE", f"{owner}/aliases/parallel")
+    assert "IPSET" not in node.read(CLUSTER_FW) + node.read("firewall/100.fw")
+
+
+def test_entry_written_into_a_deleted_block_list_applies(api, node):
+    node.write(CLUSTER_FW, f"{ENABLED}policy_in: ACCEPT\n[IPSET bad]\n[RULES]\nIN DROP -source +dc/bad\n")
+    api("DELETE", f"{CLUSTER}/ipset/bad")
+    node.write(CLUSTER_FW, f"{node.read(CLUSTER_FW)}[IPSET bad]\n{REMOTE}\n")
+    assert node.verdict(source=REMOTE, dport=80) == "DROP"

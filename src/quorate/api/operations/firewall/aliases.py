@@ -135,7 +135,9 @@ def _references(call: Call, type: str | None = None) -> list[Row]:  # noqa: A002
     own, cluster = call.read()
     rows = []
     for scope, file in (("dc", cluster), *([("guest", own)] if own.level is Level.GUEST else [])):
-        names = [("ipset", name, f"+{name}", ipset.comment) for name, ipset in sorted(file.ipsets.items())]
+        names = [
+            ("ipset", name, f"+{name}", ipset.comment) for name, ipset in sorted(file.live_ipsets.items())
+        ]
         names += [("alias", a.name, a.name, a.comment) for _, a in sorted(file.aliases.items())]
         rows += [
             commented({"type": kind, "name": name, "ref": ref, "scope": scope}, comment)

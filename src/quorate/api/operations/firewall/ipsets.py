@@ -19,8 +19,9 @@ from quorate.api.operations.firewall.scope import (
     one_line,
     with_digest,
 )
-from quorate.config.fw.model import Entry, FirewallFile, IpSet, Level
+from quorate.config.fw.model import DELETED_MARK, Entry, FirewallFile, IpSet, Level
 from quorate.schema import ApiError, Array, Boolean, Object, Operation, String
+from quorate.tasks.caller_warnings import warn_caller
 
 _CIDR: Final = String(description="An address, a network or an alias.")
 _NOMATCH: Final = Boolean(description="The entry is an exception from a larger one.", optional=True)
@@ -101,7 +102,7 @@ def operations(scope: Scope) -> list[Operation]:
 
 
 def _rows(file: FirewallFile) -> list[Row]:
-    return [commented({"name": name}, ipset.comment) for name, ipset in sorted(file.ipsets.items())]
+    return [commented({"name": name}, ipset.comment) for name, ipset in sorted(file.live_ipsets.items())]
 
 
 def _list(call: Call) -> list[Row]:
@@ -114,11 +115,11 @@ def _create(
     new, old = name.lower(), (rename or name).lower()
     with call.change(f"{'change' if rename else 'add'} IP set '{old}'") as (file, _):
         check_digest(digest, _rows(file))
-        if rename and old not in file.ipsets:
+        if rename and old not in file.live_ipsets:
             raise invalid(name=f"IPSet '{rename}' does not exist")
-        if new in file.ipsets and (not rename or new != old):
+        if new in file.live_ipsets and (not rename or new != old):
             raise invalid(name=f"IPSet '{name}' already exists")
-        ipset = file.ipsets.setdefault(old, IpSet())
+        ipset = file.ipsets[old] = file.live_ipsets.get(old, IpSet())
         ipset.comment = ipset.comment if comment is None else one_line(comment)
     if new != old:
         call.rename("ipset", old, new)
@@ -126,13 +127,18 @@ def _create(
 
 def _delete(call: Call, name: str) -> None:
     with call.change(f"delete IP set '{name}'") as (file, _):
-        if _ipset(file, name).entries and not call.force:
+        if not _ipset(file, name).entries:
+            file.ipsets[name.lower()] = IpSet(kept=[DELETED_MARK])  # pruned unless a blocking rule needs it
+        elif call.force:
+            del file.ipsets[name.lower()]
+        else:
             raise ApiError(500, f"IPSet '{name}' is not empty")
-        del file.ipsets[name.lower()]
+    if name.lower() in file.ipsets:
+        warn_caller(f"a blocking rule still names IP set '{name}': create the set again, or delete the rule")
 
 
 def _ipset(file: FirewallFile, name: str) -> IpSet:
-    if name.lower() not in file.ipsets:
+    if name.lower() not in file.live_ipsets:
         raise ApiError(500, f"no such IPSet '{name}'")
     return file.ipsets[name.lower()]
 
