@@ -680,6 +680,22 @@ class Kind(Enum):
         "a realm's passwords can be intercepted",
         "Whoever can read or redirect its traffic learns the passwords, and can log in as any of its users.",
     )
+    REALM_SERVER_INVALID = (
+        _WARNING,
+        "a realm's server is not a plain address",
+        (
+            "With ldap:// and the mode ldaps, quorate 0.4 sends passwords unencrypted: change those that"
+            " were used. Later versions use STARTTLS, and logins fail if the server lacks it."
+        ),
+    )
+    REALM_NAME_AMBIGUOUS = (
+        _WARNING,
+        "a synced name occurs twice in the directory",
+        (
+            "Such a user is not updated. Such a group gets no new members, and keeps a member as long as any"
+            " group of that name lists the user."
+        ),
+    )
     REALM_SYNC_FAILED = (
         _WARNING,
         "the sync of a realm has failed",

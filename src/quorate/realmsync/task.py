@@ -13,6 +13,8 @@ from quorate.access.ldap.merge import merge
 from quorate.access.ldap.options import TYPES, LdapError, LdapRealm, SyncOptions
 from quorate.access.store import change_users, set_token_secrets
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.realmsync.ambiguous import record_ambiguous
 from quorate.tasks import Upid, start_worker, warn
 
 
@@ -65,6 +67,8 @@ def sync(settings: Settings, name: str, given: Mapping[str, str], *, dry_run: bo
                 factors.remove(userid)
                 factor_store.forget_attempts(settings, userid)
             set_token_secrets(settings, dict.fromkeys(outcome.removed_tokens))
+        groups = None if options.scope == "users" else outcome.ambiguous_groups
+        record_ambiguous(Cfs(settings), name, outcome.ambiguous_users, groups)
     for text in outcome.warnings:
         warn(text)
     print("\n".join(outcome.changes) or "nothing has changed")

@@ -5,6 +5,9 @@ import pytest
 from quorate.access.directory import AuthenticationError
 from quorate.access.ldap import directory
 from quorate.access.ldap.options import LdapError
+from quorate.doctor.checks.realms import check_realms
+from quorate.doctor.problems import Kind
+from quorate.node.host import Host
 from quorate.realmsync.task import sync
 from quorate.schema import ApiError
 from tests.real.access.support_realms import add_realm, change_realm, log_in, synced
@@ -181,3 +184,59 @@ def test_truncated_listing_deletes_nobody(tmp_path):
         with pytest.raises(LdapError, match="sizeLimitExceeded"):
             synced(world, remove="entry")
         assert world.text("user.cfg") == before
+
+
+def findings(world):
+    return {trouble.kind: trouble for trouble in check_realms(Host(settings=world.settings, node="n1"))}
+
+
+def store_server(world, text):
+    (world.mount / "domains.cfg").write_text(world.text("domains.cfg").replace(HOST, text))
+
+
+@pytest.mark.parametrize("key", ["server1", "server2"])
+def test_new_server_must_be_an_address(world, key):
+    for text in (f"ldap://{HOST}", f" LDAPS://{HOST}", f"{HOST}:389", "ldapi://x", "a b", "[::1"):
+        with pytest.raises(ApiError) as refused:
+            change_realm(world, **{key: text})
+        assert "host name or an IP address" in refused.value.errors[key]
+    for text in ("::1", "DC_1.example.test."):
+        change_realm(world, **{key: text})
+
+
+@pytest.mark.parametrize(
+    ("scheme", "mode"),
+    [("ldap://", "ldaps"), ("LDAP://", "ldap+starttls"), ("ldaps://", "ldap"), ("", "ldaps")],
+)
+def test_stored_url_gets_verified_tls_and_a_working_remedy(world, server, scheme, mode):
+    store_server(world, f"{scheme}{HOST}:{server.port if scheme.lower() == 'ldap://' else server.tls_port}")
+    change_realm(world, mode=mode, verify=True)
+    with pytest.raises(AuthenticationError, match="certificate verify failed"):
+        log_in(world, "ann", "ann's")
+    change_realm(world, capath=str(server.certificate))
+    assert log_in(world, "ann", "ann's")
+    argv = findings(world)[Kind.REALM_SERVER_INVALID].commands[0].split()[4:]
+    change_realm(world, **{flag[2:]: value for flag, value in zip(argv[::2], argv[1::2], strict=True)})
+    assert findings(world) == {}
+
+
+def test_stored_socket_url_is_not_used_in_place_of_tls(world, tmp_path):
+    store_server(world, f"ldapi://{tmp_path}/socket")
+    change_realm(world, mode="ldaps")
+    with pytest.raises(AuthenticationError, match="host name or an IP address"):
+        log_in(world, "ann", "ann's")
+    assert Kind.REALM_SERVER_INVALID in findings(world)
+
+
+def test_duplicate_group_loses_members_gains_none_and_is_reported(world, tmp_path):
+    assert synced(world)[1] == {"ops-corp": {"ann@corp", "ben@corp"}}
+    assert "twin@corp" in findings(world)[Kind.REALM_NAME_AMBIGUOUS].evidence
+    twins = [group("ops", member("ann")), group("ops", member("eve")).replace("ou=groups", "ou=guests")]
+    with slapd(tmp_path / "slapd", "".join([*map(person, ("ann", "ben", "eve")), *twins])) as changed:
+        change_realm(world, port=changed.port)
+        assert synced(world)[1] == {"ops-corp": {"ann@corp"}}
+        synced(world, "users")
+        assert findings(world)[Kind.REALM_NAME_AMBIGUOUS].evidence.endswith(" for ops-corp")
+        change_realm(world, group_dn=f"ou=groups,{BASE}")
+        synced(world)
+    assert Kind.REALM_NAME_AMBIGUOUS not in findings(world)

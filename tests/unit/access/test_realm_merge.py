@@ -107,6 +107,14 @@ def test_directory_cannot_take_over_a_group_by_its_name():
     assert len(outcome.warnings) == 2
 
 
+def test_duplicate_group_only_loses_members():
+    groups = [team("ops", "ann"), team("ops", "new", unit="b"), team("dev", "ann"), team("dev", unit="b")]
+    config, outcome = merged(listing=Listing([*LISTING.users, person("old")], groups))
+    assert config.groups["ops-corp"].users == {"ann@corp", "bob@pve"}
+    assert "dev-corp" not in config.groups
+    assert outcome.ambiguous_groups == ["ops-corp"]
+
+
 @given(st.text(max_size=12), st.text(max_size=12), st.text(max_size=12))
 def test_any_text_stays_in_its_field(name, value, group):
     listing = Listing([person(name, comment=value, keys=value, email=value)], [team(group, name)])

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.access.ldap.entries import Entry
 from quorate.access.ldap.options import LdapError, LdapRealm
+from quorate.access.ldap.servers import parse_endpoint
 from quorate.base.tls_client import client_context
 
 with warnings.catch_warnings():  # it imports names that pyasn1 has deprecated
@@ -66,13 +67,13 @@ class Client:
         self._connection: Any = None
 
     def open(self) -> None:
-        realm = self._realm
-        tls = None if realm.mode == "ldap" else _Tls(_context(realm), self._name)
+        host, port, mode = parse_endpoint(self._realm, self._name)
+        tls = None if mode == "ldap" else _Tls(_context(self._realm), host)
         with self._request("connect to", 2 * CONNECT_SECONDS):
             server = ldap3.Server(
-                self._name,
-                realm.port,
-                use_ssl=realm.mode == "ldaps",
+                host,
+                port,
+                use_ssl=mode == "ldaps",
                 tls=tls,
                 get_info=ldap3.NONE,
                 connect_timeout=CONNECT_SECONDS,
@@ -86,8 +87,10 @@ class Client:
                 return_empty_attributes=False,
             )
             self._connection.open()
-            if realm.mode == "ldap+starttls" and not self._connection.start_tls(read_server_info=False):
+            if mode == "ldap+starttls" and not self._connection.start_tls(read_server_info=False):
                 raise LdapError(f"'{self._name}' refuses STARTTLS: {self._outcome()}")
+            if tls is not None and not isinstance(self._connection.socket, ssl.SSLSocket):
+                raise LdapError(f"the connection to '{self._name}' is not encrypted, so it is not used")
             self._connection.socket.settimeout(self._timeout)
 
     def close(self) -> None:

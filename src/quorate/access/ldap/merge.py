@@ -36,6 +36,9 @@ class Outcome:
     warnings: list[str] = field(default_factory=list)
     removed_users: list[str] = field(default_factory=list)
     removed_tokens: list[str] = field(default_factory=list)
+    ambiguous_users: list[str] = field(default_factory=list)
+    ambiguous_groups: list[str] = field(default_factory=list)
+    """Those of ``user.cfg`` whose name several entries have."""
 
 
 def merge(
@@ -84,6 +87,7 @@ class _Merge:
         }
         for userid in sorted(self._ambiguous):
             self._warn(f"skipped '{userid}': several entries have this name")
+        self.outcome.ambiguous_users = sorted(self._ambiguous & self._own)
         return {userid: entry for userid, entry in named if userid not in self._ambiguous}
 
     def merge_users(self, users: dict[str, Entry]) -> None:
@@ -122,24 +126,30 @@ class _Merge:
         """``foreign``: the suffixes of other realms that end in this one's."""
         config, suffix = self._config, f"-{self._realm.name}"
         userids = {comparable(entry.dn.encode()): userid for userid, entry in users.items()}
-        found: dict[str, set[str] | None] = {}
+        found: dict[str, set[str]] = {}
+        ambiguous = set()
         for entry, members in groups:
             name = self._group_name(entry) + suffix
             if name == suffix or not _GROUP_ID.fullmatch(name) or name.endswith(foreign):
                 self._warn(f"skipped '{entry.dn}': '{name}' is no valid name for a group of this realm")
-            elif name in found:  # merging them would let one group's members have the other's privileges
-                self._warn(f"skipped '{name}': several groups have this name")
-                found[name] = None
-            else:
-                known = (userids.get(comparable(member), "") for member in members)
-                found[name] = {userid for userid in known if userid in config.users}
+                continue
+            if name in found:
+                self._warn(
+                    f"'{name}' gets no new members: several groups have this name, such as '{entry.dn}'"
+                )
+                ambiguous.add(name)
+            known = (userids.get(comparable(member), "") for member in members)
+            found.setdefault(name, set()).update(userid for userid in known if userid in config.users)
         vanished = {
             name for name in config.groups if name.endswith(suffix) and not name.endswith(foreign)
         } - found.keys()
         self._check_not_all_vanished("groups", vanished, len(found))
         for name, listed in found.items():
-            if listed is not None:
+            if name not in ambiguous:
                 self._set_group(name, listed)
+            elif name in config.groups:  # adding would give one group's members the other's privileges
+                self._set_group(name, listed & config.groups[name].users)
+                self.outcome.ambiguous_groups.append(name)
         if "acl" in self._options.removals:
             self._remove_rules("groups", vanished)
         for name in sorted(vanished) if "entry" in self._options.removals else ():

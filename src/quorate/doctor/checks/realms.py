@@ -9,11 +9,13 @@ from quorate.access import factor_store
 from quorate.access.domains import parse_domains
 from quorate.access.factors import FactorError
 from quorate.access.ldap.options import TYPES, LdapError, LdapRealm
+from quorate.access.ldap.servers import SERVER_KEYS, is_address, parse_endpoint
 from quorate.access.store import DOMAINS
 from quorate.access.webauthn.party import SETUP, WebAuthnError
 from quorate.config.lines import decode
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
+from quorate.realmsync.ambiguous import read_ambiguous
 from quorate.realmsync.jobs import read_jobs, read_last_run
 from quorate.tasks import TaskStore, status_kind, task_status
 
@@ -32,7 +34,9 @@ def check_realms(host: Host) -> list[Trouble]:
             exposed.append(
                 Trouble(Kind.REALM_INSECURE, f"realm '{name}' connects without encryption", commands, CLUSTER)
             )
-    return [*exposed, *_failed_jobs(host), *_unusable_keys(host)]
+    invalid = [trouble for realm in directories for trouble in _invalid_servers(realm)]
+    ambiguous = [trouble for realm in directories for trouble in _ambiguous_names(host, realm.name)]
+    return [*exposed, *invalid, *ambiguous, *_failed_jobs(host), *_unusable_keys(host)]
 
 
 def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
@@ -44,6 +48,27 @@ def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
                 f"pveum realm modify {realm.name}{mode} --verify 1 --check-connection 1  # or add --capath"
             )
             yield Trouble(Kind.REALM_INSECURE, f"realm '{realm.name}' connects {how}", (command,), CLUSTER)
+
+
+def _invalid_servers(realm: LdapRealm) -> Iterator[Trouble]:
+    for key in SERVER_KEYS:
+        if not (server := realm.get(key)) or is_address(server):
+            continue
+        arguments = "ADDRESS"
+        with suppress(LdapError):
+            if is_address((endpoint := parse_endpoint(realm, server)).host):
+                arguments = f"{endpoint.host} --port {endpoint.port} --mode {endpoint.mode}"
+        command = f"pveum realm modify {realm.name} --{key} {arguments} --check-connection 1"
+        yield Trouble(
+            Kind.REALM_SERVER_INVALID, f"realm '{realm.name}' has {key} '{server}'", (command,), CLUSTER
+        )
+
+
+def _ambiguous_names(host: Host, realm: str) -> Iterator[Trouble]:
+    if names := read_ambiguous(host.cfs, realm):
+        evidence = f"the last sync of realm '{realm}' found several entries for {', '.join(names)}"
+        command = f"pveum realm sync {realm} --scope both  # after renaming or filtering out the duplicates"
+        yield Trouble(Kind.REALM_NAME_AMBIGUOUS, evidence, (command,), CLUSTER)
 
 
 def _failed_jobs(host: Host) -> Iterator[Trouble]:

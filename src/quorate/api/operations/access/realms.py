@@ -11,6 +11,7 @@ from quorate.access.directory import directory_of
 from quorate.access.domains import BUILTIN, TFA, Realm
 from quorate.access.ldap.bind_password import read_bind_password, write_bind_password
 from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
+from quorate.access.ldap.servers import ONLY_ADDRESS, SERVER_KEYS, is_address
 from quorate.access.store import DOMAINS, change_domains
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import failing
@@ -20,6 +21,7 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
 from quorate.config.lines import encode
 from quorate.node.files import digest_of
+from quorate.realmsync.ambiguous import forget_ambiguous
 from quorate.schema import (
     VERIFICATION_FAILED,
     WORLD,
@@ -194,6 +196,7 @@ def _delete(ctx: Context, realm: str) -> None:
         del realms[realm]
     with failing("delete auth server"):
         write_bind_password(ctx.settings, realm, None)
+        forget_ambiguous(Cfs(ctx.settings), realm)
     record(ctx.settings, f"deleted realm '{realm}'", user=ctx.user)
     if left := sum(name.endswith(f"@{realm}") for name in directory_of(ctx.settings).users.users):
         warn_caller(
@@ -214,6 +217,8 @@ def _check_directory(
     """Try the new settings before they are saved, and without a lock. ``password`` None: the stored one."""
     if password and {"\r", "\n"} & {*password}:
         raise ApiError(400, VERIFICATION_FAILED, {"password": "must be one line"})
+    if wrong := [key for key in SERVER_KEYS if key in options and not is_address(str(options[key]).strip())]:
+        raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(wrong, ONLY_ADDRESS))
     if realm.type not in LDAP_TYPES:
         if password or is_wanted:
             key = "password" if password else "check-connection"
