@@ -212,7 +212,10 @@ class Api:
 
         def ended() -> dict[str, Any]:
             answer = self.call("GET", f"/nodes/{node}/tasks/{upid}/status")
-            if answer.status == 500 and "is the cluster file system running and in sync" in answer.reason:
+            if (
+                answer.status in (500, 503)
+                and "is the cluster file system running and in sync" in answer.reason
+            ):
                 return {}
             status: dict[str, Any] = answer.data
             return status if status["status"] == "stopped" else {}

@@ -259,9 +259,25 @@ def test_privileged_half_away_and_back(host: ApiHost, alice: Session) -> None:
     host.kill("pvedaemon", signal.SIGTERM)
     reply = host.api("GET", "/test/root", alice)
     assert reply.status == 595
+    with_token = host.api("GET", "/version", headers={"Authorization": "PVEAPIToken=alice@pve!full=uncached"})
     assert host.api("GET", "/version", alice).status == 200
     host.start_daemon("pvedaemon")
+    assert with_token.status == 595
     assert host.api("GET", "/test/root", alice).status == 200
+
+
+def test_missing_object_is_not_reported_without_the_file_system(host: ApiHost) -> None:
+    def statuses() -> list[int]:
+        return [host.api("GET", path, host.root_session()).status for path in paths]
+
+    paths = ("/access/domains/gone", "/cluster/notifications/matchers/gone")
+    local, away = host.settings.mountpoint / "local", host.root / "away"
+    assert statuses() == [500, 404]
+    local.rename(away)  # as if pmxcfs stopped after the ticket was checked
+    try:
+        assert statuses() == [503, 503]
+    finally:
+        away.rename(local)
 
 
 def test_missing_keys_and_users_are_answered(host: ApiHost, alice: Session) -> None:
@@ -269,7 +285,7 @@ def test_missing_keys_and_users_are_answered(host: ApiHost, alice: Session) -> N
     mount.rename(away)
     try:
         reply = host.api("GET", "/version", alice)
-        assert reply.status == 500
+        assert reply.status == 503
         assert "pvecm updatecerts" in reply.reason
     finally:
         away.rename(mount)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 from urllib.parse import quote
 
+from quorate.api.dispatch.outages import mark_outage
 from quorate.api.http.protocol import IMAGE_FORMAT, Answer, failure, plain, success
 from quorate.api.http.results import PIECES, Download, Encoded, Image, Page, Stream
 from quorate.schema import ApiError, Context, Operation, Proof
@@ -46,7 +47,7 @@ def answer(operation: Operation, context: Context, parameters: Mapping[str, obje
     try:
         result = run_operation(operation, context, parameters)
     except ApiError as error:
-        return answer_to(operation, pack_error(error), form)
+        return answer_to(operation, pack_error(mark_outage(error, context.settings)), form)
     if isinstance(result, Encoded):
         return success(result, form)
     return answer_to(operation, pack_result(result), form)

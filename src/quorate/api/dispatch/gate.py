@@ -14,6 +14,7 @@ from quorate.access.directory import AuthenticationError, Directory
 from quorate.access.keys import KeyFileError
 from quorate.access.users import split_token
 from quorate.api.dispatch.caller import Caller
+from quorate.api.dispatch.outages import UNAVAILABLE
 from quorate.api.dispatch.router import Match, Router
 from quorate.api.http.protocol import (
     FORMATS,
@@ -117,10 +118,10 @@ class Gate:
         except ApiError as error:
             return Answered(failure(error, form), user)
         except KeyFileError as err:
-            return Answered(failure(ApiError(500, str(err)), form), user)
+            return Answered(failure(ApiError(UNAVAILABLE, str(err)), form), user)
         except OSError as err:
             text = f"unable to read '{err.filename}': {err.strerror} - is the cluster file system running?"
-            return Answered(failure(ApiError(500, text), form), user)
+            return Answered(failure(ApiError(UNAVAILABLE, text), form), user)
 
     def _match(self, method: str, path: str) -> Match | ApiError:
         try:

@@ -16,6 +16,7 @@ from quorate.access.directory import AuthenticationError, directory_of
 from quorate.api.dispatch import calls
 from quorate.api.dispatch.files import form_head, with_form
 from quorate.api.dispatch.gate import Answered, Gate, Run
+from quorate.api.dispatch.outages import mark_outage
 from quorate.api.dispatch.router import Router
 from quorate.api.http.internal import PROOF, TOKEN_PATH
 from quorate.api.http.protocol import Answer, Refusal, Request, credentials, failure, parse_address
@@ -46,7 +47,7 @@ def make_work(settings: Settings, router: Router, node: str) -> Work:
                 result = calls.pack_result(calls.run_operation(operation, context, parameters))
             return {**result, "warnings": warnings} if warnings else result
         except ApiError as error:
-            return calls.pack_error(error)
+            return calls.pack_error(mark_outage(error, settings))
 
     return work
 

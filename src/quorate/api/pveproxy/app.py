@@ -21,6 +21,7 @@ from quorate.access.keys import KeyFileError
 from quorate.api.dispatch import calls
 from quorate.api.dispatch.caller import Caller
 from quorate.api.dispatch.gate import Answered, Decided, Decision, Forward, Gate, PassToRoot, Run
+from quorate.api.dispatch.outages import UNAVAILABLE
 from quorate.api.dispatch.router import Router
 from quorate.api.documents.openapi import OPENAPI_PATH, openapi
 from quorate.api.documents.pages import HTML_FORMATS, page_of
@@ -188,7 +189,7 @@ class App:
         except Refusal as refusal:
             return Outcome(refusal.answer())
         except (ApiError, KeyFileError, OSError, TimeoutError) as err:
-            status = err.status if isinstance(err, ApiError) else 500
+            status = err.status if isinstance(err, ApiError) else UNAVAILABLE
             return Outcome(Refusal(status, str(err) or "got timeout").answer())
         headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         return Outcome(Answer(200, "OK", b"", CONTENT_TYPE, headers, stream=stream), str(user))

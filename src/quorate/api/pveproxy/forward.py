@@ -14,6 +14,7 @@ from urllib.parse import quote
 import aiohttp
 from yarl import URL
 
+from quorate.api.dispatch.outages import UNAVAILABLE
 from quorate.api.http.internal import CLIENT_IP, PROOF
 from quorate.api.http.protocol import COOKIE, Answer, Request, credentials, one_line
 from quorate.api.pveproxy.pinned import PinnedCertificates
@@ -164,7 +165,7 @@ class RequestForwarder:
         try:
             member = self._cfs.members().nodes.get(node)
         except CfsError as err:
-            raise ApiError(500, str(err)) from err
+            raise ApiError(UNAVAILABLE, str(err)) from err
         if member is None or member.ip is None:
             raise ApiError(500, f"unable to get remote IP address for node '{node}'")
         return member.ip, certificate_digests(self._settings.mountpoint / "nodes" / node)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.access.directory import AuthenticationError
+from quorate.api.dispatch.outages import UNAVAILABLE
 from quorate.api.http.internal import TOKEN_PATH
 from quorate.schema import ApiError
 
@@ -18,6 +19,8 @@ TOKEN_SECONDS: Final = 10.0
 """How long a token's secret counts as checked; its owner and expiry are checked every time."""
 MAX_TOKENS: Final = 1024
 ASK_SECONDS: Final = 10.0
+_NOT_CONNECTED: Final = 595
+"""As for a request that cannot be forwarded."""
 
 
 class TokenCache:
@@ -61,12 +64,14 @@ def _ask(path: str, credential: str) -> str:
         response = connection.getresponse()
         body = response.read(65536)
     except (OSError, http.client.HTTPException, ValueError) as err:
-        raise ApiError(500, f"unable to check the API token: pvedaemon does not answer ({err})") from err
+        raise ApiError(
+            _NOT_CONNECTED, f"unable to check the API token: pvedaemon does not answer ({err})"
+        ) from err
     finally:
         connection.close()
     if response.status >= 500:
         # The token may be good: whoever shows it is not told that it is not, nor slowed down for it.
-        raise ApiError(500, f"unable to check the API token: {response.reason or response.status}")
+        raise ApiError(UNAVAILABLE, f"unable to check the API token: {response.reason or response.status}")
     if response.status != 200:
         raise AuthenticationError(response.reason or "token refused")
     return str(json.loads(body)["user"])

@@ -247,7 +247,7 @@ def test_unreadable_user_file_is_an_answer(directory: Directory, monkeypatch: py
     monkeypatch.setattr(directory._users, "get", fail)
     decision = _decide(directory, "/checked/5", ticket="bob@pve")
     assert isinstance(decision, Answered)
-    assert decision.answer.status == 500
+    assert decision.answer.status == 503
     assert "is the cluster file system running?" in json.loads(decision.answer.body)["message"]
 
 
