@@ -39,6 +39,7 @@ class Host:
         self.data.mkdir(parents=True)
         self.tasks: list[tuple[str, str]] = []
         self.settings.mountpoint.mkdir(parents=True)
+        (self.settings.mountpoint / "local").symlink_to("nodes/n1")
         (self.settings.mountpoint / "storage.cfg").write_text(
             "dir: files\n\tpath /data\n\tcontent iso,vztmpl,import\n\tcontent-dirs iso=cds\n\n"
             "dir: disks\n\tpath /data\n\tcontent images\n\n"
