@@ -349,6 +349,14 @@ class Kind(Enum):
             " processes."
         ),
     )
+    HA_COROSYNC_TOO_SLOW = (
+        _WARNING,
+        "a node failure may reset the healthy nodes",
+        (
+            "No node can renew its lock until Corosync has dropped the failed one. If that outlasts the"
+            " watchdog, every node that runs managed guests is reset."
+        ),
+    )
     HA_QUORUM_AT_RISK = (
         _WARNING,
         "a node failure would stop HA",

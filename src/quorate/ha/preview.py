@@ -19,7 +19,10 @@ from quorate.ha.engine.what_if import Forecast, Outage, what_if
 from quorate.ha.fencing.status import FencingStatus, read_fencing_status
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.ha.guest_facts import GuestFacts
+from quorate.ha.stall_time import check_stall, query_stall
 from quorate.ha.view_reader import ViewReader
+from quorate.ha.watchdog.protocol import CLIENT_TIMEOUT
+from quorate.ha.watchdog.state import read_status
 from quorate.node.host import Host
 
 VOTES_SECONDS: Final = 5.0
@@ -84,6 +87,19 @@ class Preview:
         )
         return Votes(ballot, count)
 
+    @cached_property
+    def timing_problem(self) -> str | None:
+        """Why Corosync is too slow for the watchdog, judged by this node's values; None if it is not."""
+        if len(self.view.members) < 2:
+            return None
+        status = read_status(self._host.settings)
+        return check_stall(query_stall(self._host), (status and status.client_timeout) or CLIENT_TIMEOUT)
+
+    def endangered_nodes(self, forecast: Forecast) -> tuple[str, ...]:
+        """Return the nodes that keep quorum, but may be reset before Corosync has dropped the failed ones."""
+        is_waiting = forecast.outage.quorate and forecast.outage.kind == "failure"
+        return forecast.armed_nodes if is_waiting and forecast.armed_nodes and self.timing_problem else ()
+
     def forecast(
         self, nodes: Collection[str], kind: Literal["failure", "shutdown", "evacuation"] = "failure"
     ) -> Forecast:
@@ -112,6 +128,8 @@ class Preview:
         outage, warnings = forecast.outage, []
         if forecast.reset_nodes:
             warnings.append(f"without quorum, the watchdog resets {list_names(forecast.reset_nodes)}")
+        if endangered := self.endangered_nodes(forecast):
+            warnings.append(f"all guests on {list_names(endangered)} may be killed: {self.timing_problem}")
         if outage.quorate and outage.trust.reason is not None:
             warnings.append(outage.trust.reason)
         stranded = sorted(

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
+from quorate.base.settings import Settings
 from quorate.corosync.address import Address
 from quorate.corosync.cfg import Cfg
 from quorate.corosync.cmap import Change, Cmap, Event, Map, Value, ValueType
@@ -26,6 +28,8 @@ from quorate.corosync.errors import (
 )
 from quorate.corosync.quorum import Quorum
 from quorate.corosync.votequorum import Flag, NodeState, Votequorum
+from quorate.ha.stall_time import Stall, check_stall, query_stall, read_stall_time
+from quorate.node.host import Host
 from tests.real.corosync.corosync_host import (
     CorosyncHost,
     config,
@@ -521,3 +525,28 @@ def test_two_nodes_part_and_meet(tmp_path: Path) -> None:
         two.run(gone)
         with pytest.raises(AssertionError, match="not reached"):
             two.run(lambda: pytest.fail("not reached"))
+
+
+def test_advised_timeouts_fit_the_watchdog_after_a_reload(own: CorosyncHost, tmp_path: Path) -> None:
+    node = Host(settings=Settings(root=tmp_path), node="node1")
+
+    def reload(timeouts: str) -> Stall:
+        own.write_config(config([(1, "127.0.0.1")]).replace("token: 1000", timeouts))
+        node.run(["corosync-cfgtool", "-R"])
+        return query_stall(node)
+
+    def body() -> None:
+        slow = reload("token: 40000\n  consensus: 50000")
+        assert slow.seconds == read_stall_time() == 90
+        assert "'token: 21000'" in check_stall(slow, 60)
+        assert check_stall(reload("token: 21000"), 60) is None
+        node.run(["corosync-cmapctl", "-s", "quorum.device.model", "str", "net"])
+        assert query_stall(node) == Stall(46_200, 30_000)
+
+    def stopped() -> None:
+        with pytest.raises(ClusterError, match="unable to read Corosync's timeouts"):
+            query_stall(node)
+
+    own.run(stopped)
+    own.start()
+    own.run(body)

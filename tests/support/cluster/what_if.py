@@ -57,6 +57,7 @@ class Cluster(Preview):
         self.votes = Votes(ballot, Count(total, total, needed or total // 2 + 1))
         self.fencing = SimpleNamespace(enabled=False, nodes=())
         self.blocked = {}
+        self.timing_problem = None
         self.guests = SimpleNamespace(
             blockers=lambda sid, recovery: self.blocked.get(sid, {}) if recovery else {},
             names=lambda: {"vm:100": "web"},
@@ -92,6 +93,10 @@ class Cluster(Preview):
     def troubles(self):
         forecasts = {node: self.forecast([node]) for node, online in self.view.members.items() if online}
         facts = HaFacts(
-            view=self.view, forecasts=forecasts, resets=self.resets, fencing_problems=self.fencing_problems
+            view=self.view,
+            forecasts=forecasts,
+            resets=self.resets,
+            fencing_problems=self.fencing_problems,
+            timing_problem=self.timing_problem,
         )
         return {trouble.kind: trouble.evidence for trouble in diagnose(facts)}

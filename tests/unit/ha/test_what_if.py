@@ -22,6 +22,7 @@ from quorate.config.availability.ha_state import Disarm, ManagerStatus
 from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
+from quorate.ha.stall_time import Stall, check_stall
 from quorate.ha.watchdog.resets import Reset
 from tests.support.cluster.what_if import GIB, NOW, Cluster
 from tests.unit.api.cluster_world import Api
@@ -151,6 +152,7 @@ PROBLEMS = [
     (lambda c: c.resize("vm:102", 20), Kind.HA_MEMORY, "without n2, n3 lacks 4.0 GiB"),
     (lambda c: c.__init__(**TWO), Kind.HA_QUORUM_AT_RISK, "without n1 quorum is lost and n2 would be reset"),
     (lambda c: c.__init__(**TWO, needed=1), Kind.HA_QUORUM_AT_RISK, "no majority"),
+    (lambda c: setattr(c, "timing_problem", "takes 88 s"), Kind.HA_COROSYNC_TOO_SLOW, "takes 88 s"),
     (lambda c: setattr(c, "fencing_problems", ["n2 has no device"]), Kind.HA_POWER_FENCING, "n2 has no"),
     (lambda c: c.manager(disarm=DISARMED), Kind.HA_DISARMED, "disarmed, with resource mode freeze"),
     (lambda c: c.manager(node_request={"n3": {"maintenance": 1}}), Kind.HA_MAINTENANCE, "n3 is online"),
@@ -261,3 +263,28 @@ def test_recovery_takes_the_newest_allowed_replica_and_reports_its_age(ages, all
     (guest,) = cluster.forecast(["n1"]).guests
     assert guest.target == target
     assert guest.reason.endswith(f"its replica there is {age} old")
+
+
+def test_what_if_names_the_survivors_that_a_slow_corosync_resets(tmp_path, monkeypatch):
+    cluster = Cluster()
+    cluster.timing_problem = "Corosync takes 88 s"
+    monkeypatch.setattr(preview_module, "Preview", lambda host: cluster)
+    result = Api(Settings(root=tmp_path))("GET", "/cluster/ha/status/what-if", nodes="n3")
+    assert result["summary"] == "Without n3: the watchdog may reset n1, n2"
+    assert "Corosync takes 88 s" in result["warnings"][0]
+
+
+@pytest.mark.parametrize(
+    ("stall", "timeout", "advice"),
+    [
+        (Stall(47_000), 60, None),
+        (Stall(47_001), 60, "'token: 21000'"),
+        (Stall(6600, 30_000), 50, None),
+        (Stall(22_000, 30_000), 60, "'token: 7000'"),
+        (Stall(22_000, 30_000), 50, "'token: 3000'"),
+        (Stall(6600, 90_000), 60, "'sync_timeout: 30000'"),
+    ],
+)
+def test_stall_must_fit_the_watchdog(stall, timeout, advice):
+    problem = check_stall(stall, timeout)
+    assert advice in problem if advice else problem is None

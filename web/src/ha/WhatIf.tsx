@@ -18,7 +18,7 @@ const OUTCOMES = { restarted: "restarted", moved: "moved, stays off", down: "sta
 export function WhatIf({ view }: { view: HaView }): ReactElement {
   const [nodes, setNodes] = useState<ReadonlySet<string>>(new Set());
   const { data, failure, reload } = usePolled(nodes.size > 0 ? "/cluster/ha/status/what-if" : null, { nodes: [...nodes].sort().join(",") });
-  const hasProblems = data?.guests.some((guest) => guest.cause !== undefined) ?? false;
+  const hasProblems = data !== undefined && (data.warnings.length > 0 || data.guests.some((guest) => guest.cause !== undefined));
   return (
     <>
       <Section title="What if nodes fail?" buttons={nodes.size > 0 && <Button variant="link" isInline onClick={reload}>Refresh</Button>}>
@@ -32,7 +32,7 @@ export function WhatIf({ view }: { view: HaView }): ReactElement {
             rows={data?.guests}
             hasFailed={failure !== undefined}
             rowKey={(row) => row.sid}
-            empty="No guest is affected."
+            empty={hasProblems ? "No guest has to move, but see the warnings." : "No guest is affected."}
             columns={[
               { label: "Guest", show: (row) => guestLabel(row.sid, row.name), by: (row) => row.sid },
               { label: "Outcome", show: (row) => <HaState state={OUTCOMES[row.outcome]} tone={row.outcome === "down" ? "danger" : row.cause ? "warning" : "success"} />, by: (row) => row.outcome },

@@ -36,7 +36,9 @@ def check_ha(host: Host, nodes: Container[str] | None = None) -> Checkup:
     pending = online if view.quorate and view.config.resources and len(view.members) > 1 else []
     pending = [node for node in pending if nodes is None or node in nodes]
     forecasts, cause = {}, "it takes too long; use 'ha-manager what-if'"
+    timing_problem = None
     try:
+        timing_problem = preview.timing_problem if pending else None
         while pending and host.clock.monotonic() < deadline:
             forecasts[pending[0]] = preview.forecast(pending[:1])
             pending = pending[1:]
@@ -46,6 +48,7 @@ def check_ha(host: Host, nodes: Container[str] | None = None) -> Checkup:
         view=view,
         forecasts=forecasts,
         fencing_problems=preview.fencing.problems,
+        timing_problem=timing_problem,
         resets={node: reset for node in view.members if (reset := last_reset(host.cfs, node))},
     )
     unchecked = (f"the effect of a failure of {list_names(pending)}: {cause}",) if pending else ()

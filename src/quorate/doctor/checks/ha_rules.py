@@ -30,6 +30,7 @@ class HaFacts:
     forecasts: Mapping[str, Forecast] = field(default_factory=dict)
     """For the failure of each online node alone."""
     fencing_problems: Sequence[str] = ()
+    timing_problem: str | None = None
     resets: Mapping[str, Reset] = field(default_factory=dict)
 
     @property
@@ -42,7 +43,7 @@ def diagnose(facts: HaFacts) -> list[Trouble]:
     checks: list[Callable[[HaFacts], Iterator[Trouble]]] = [_config, _resets]
     if facts.view.config.resources and facts.view.quorate:
         checks += [_master, _agents, _errors, _waiting, _majority, _failover, _memory, _quorum_at_risk]
-        checks += [_power_fencing, _disarmed, _maintenance]
+        checks += [_timing, _power_fencing, _disarmed, _maintenance]
     return [trouble for check in checks for trouble in check(facts)]
 
 
@@ -205,6 +206,12 @@ def _quorum_at_risk(facts: HaFacts) -> Iterator[Trouble]:
         if len(facts.view.members) == 2 and all(facts.view.members.values()):
             commands += ("pvecm qdevice setup ADDRESS  # unless there is a QDevice already",)
         yield Trouble(Kind.HA_QUORUM_AT_RISK, _lines(lines.values()), commands)
+
+
+def _timing(facts: HaFacts) -> Iterator[Trouble]:
+    if facts.timing_problem:
+        command = "editor /etc/pve/corosync.conf  # and increase config_version"
+        yield Trouble(Kind.HA_COROSYNC_TOO_SLOW, facts.timing_problem, (command,), CLUSTER)
 
 
 def _power_fencing(facts: HaFacts) -> Iterator[Trouble]:

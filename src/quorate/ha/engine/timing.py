@@ -27,9 +27,14 @@ CLOCK_DRIFT: Final = 1.02
 """How much faster one node's clock may run than another node's clock or watchdog."""
 
 
+def stall_margin(renew_interval: float) -> float:
+    """Return by how much a watchdog's timeout must exceed a stall of writes to spare healthy nodes."""
+    return 2 * renew_interval + FAST_SLACK
+
+
 def fast_timeout(stall: float) -> int:
     """Return the shortest watchdog timeout that a healthy node keeps if writes stall for ``stall``."""
-    return max(MIN_FAST_TIMEOUT, math.ceil(stall + 2 * FAST_RENEW_INTERVAL + FAST_SLACK))
+    return max(MIN_FAST_TIMEOUT, math.ceil(stall + stall_margin(FAST_RENEW_INTERVAL)))
 
 
 def fast_fence_wait(timeout: int, device_timeout: int, write_margin: int) -> int:

@@ -70,6 +70,8 @@ class Forecast:
     targets: tuple[TargetForecast, ...] = ()
     reset_nodes: tuple[str, ...] = ()
     """Remaining nodes that their watchdog resets because they lose quorum."""
+    armed_nodes: tuple[str, ...] = ()
+    """Remaining nodes whose watchdog is armed."""
 
 
 def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage) -> Forecast:
@@ -77,7 +79,8 @@ def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outag
     status = view.manager or ManagerStatus()
     survivors = sorted(node for node, online in view.members.items() if online and node not in outage.nodes)
     quorate = outage.quorate and bool(survivors)
-    reset = () if quorate else _armed_nodes(view, survivors, outage)
+    armed = _armed_nodes(view, survivors, outage)
+    reset = () if quorate else armed
     affected = sorted(sid for sid, node in view.owners.items() if node in outage.nodes or node in reset)
     simulation = _Simulation(view, load, blockers, outage)
     if quorate and status.disarm is None and any(_is_managed(view, sid) for sid in affected):
@@ -104,7 +107,9 @@ def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outag
     usage = Usage("basic", survivors if quorate else (), status.service_status, view.owners, load)
     guests, targets = _account_memory(guests, usage)
     guests.sort(key=lambda guest: (guest.outcome != "down", guest.cause == "unmanaged", guest.cause is None))
-    return Forecast(outage=outage, guests=tuple(guests), targets=targets, reset_nodes=reset)
+    return Forecast(
+        outage=outage, guests=tuple(guests), targets=targets, reset_nodes=reset, armed_nodes=armed
+    )
 
 
 class _Simulation:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def _what_if(ctx: Context, nodes: list[str]) -> dict[str, object]:
-    from quorate.ha.preview import Preview
+    from quorate.ha.preview import Preview, list_names
 
     if not nodes:
         raise ApiError(400, "Parameter verification failed.", errors={"nodes": "name at least one node"})
@@ -25,7 +25,7 @@ def _what_if(ctx: Context, nodes: list[str]) -> dict[str, object]:
     guests = [guest for guest in forecast.guests if guest.sid in audited or guest.cause != "unmanaged"]
     return {
         "nodes": sorted(forecast.outage.nodes),
-        "summary": _summary(forecast, guests),
+        "summary": _summary(forecast, guests, list_names(preview.endangered_nodes(forecast))),
         "quorate": forecast.outage.quorate,
         "reset-nodes": list(forecast.reset_nodes),
         "warnings": preview.warnings(forecast),
@@ -62,7 +62,7 @@ def _known(entry: dict[str, object]) -> dict[str, object]:
     return {key: value for key, value in entry.items() if value is not None}
 
 
-def _summary(forecast: Forecast, guests: list[GuestForecast]) -> str:
+def _summary(forecast: Forecast, guests: list[GuestForecast], endangered: str) -> str:
     counts: Counter[str | None] = Counter(
         guest.cause if guest.cause in {"memory", "unmanaged"} else guest.outcome for guest in guests
     )
@@ -78,6 +78,8 @@ def _summary(forecast: Forecast, guests: list[GuestForecast]) -> str:
         for key, label in labels.items()
         if (count := counts[key])
     ]
+    if endangered:
+        parts.append(f"the watchdog may reset {endangered}")
     quorum = [] if forecast.outage.quorate else ["no quorum"]
     return f"Without {', '.join(sorted(forecast.outage.nodes))}: " + (
         ", ".join(quorum + parts) or "no guest is affected"
