@@ -188,9 +188,11 @@ class App:
             stream = self._hub.listen(client_group(request.client_ip), last_id, topics)
         except Refusal as refusal:
             return Outcome(refusal.answer())
-        except (ApiError, KeyFileError, OSError, TimeoutError) as err:
+        except TimeoutError:
+            return Outcome(Refusal(500, "got timeout").answer())
+        except (ApiError, KeyFileError, OSError) as err:
             status = err.status if isinstance(err, ApiError) else UNAVAILABLE
-            return Outcome(Refusal(status, str(err) or "got timeout").answer())
+            return Outcome(Refusal(status, str(err)).answer())
         headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         return Outcome(Answer(200, "OK", b"", CONTENT_TYPE, headers, stream=stream), str(user))
 

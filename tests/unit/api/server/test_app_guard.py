@@ -163,7 +163,7 @@ def test_a_token_that_cannot_be_checked_is_not_refused(
             outcome = await asker.ask(
                 "GET", "/api2/json/version", authorization="PVEAPIToken=bob@pve!tk=value"
             )
-            assert outcome.answer.status == 500
+            assert outcome.answer.status == 503
             assert "Input/output error" in json.loads(outcome.answer.body)["message"]
 
     _with_front(tmp_path, use)
