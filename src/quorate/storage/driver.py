@@ -144,6 +144,9 @@ class Driver(ABC):
         """Activate the storage, and raise unless it serves I/O from the right file system."""
         self.activate()
 
+    def check_identity(self, volume: VolumeName) -> None:  # noqa: B027 - optional
+        """Raise if this node has another share or LUN in place of the volume's. An inactive one passes."""
+
     def check_reachable(self, volume: VolumeName) -> None:  # noqa: B027 - optional
         """Raise StalledError if the part of the storage that has this volume does not respond."""
 

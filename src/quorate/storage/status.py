@@ -56,6 +56,8 @@ def with_cause(settings: Settings, status: Status, storage: Storage, mounted: Se
     attempt = read_attempt(settings, status.storage.name)
     if attempt.failure and attempt.fingerprint == fingerprint(storage, status, mounted):
         symptom = f"{status.space}; " if isinstance(status.space, SpaceError) else ""
+        if str(status.space) in attempt.failure:
+            symptom = ""
         return replace(status, space=SpaceError(symptom + attempt.failure, absent=True))
     return status
 

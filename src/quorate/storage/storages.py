@@ -304,6 +304,14 @@ class Storages:
         driver, volume = self._ready(volid)
         return driver.info(volume)
 
+    def check_identity(self, volid: str) -> None:
+        """Refuse a volume for which this node has another share or LUN than the configured one."""
+        try:
+            driver, volume = self._volume(volid)
+        except StorageError:
+            return  # a path, or a volume that no driver of this node can have opened
+        driver.check_identity(volume)
+
     def check_base(self, volid: str) -> None:
         """Refuse an ID with a base image that the volume does not have: it would be a second name for it."""
         driver, volume = self._ready(volid)

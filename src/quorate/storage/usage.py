@@ -1,6 +1,6 @@
 """Which storages this node can query, and how (guests 4.1).
 
-Whatever can hang is a `Question` for the prober; only sysfs and udev's links are read here.
+Whatever can hang is a `Question` for the prober; only the mount table, sysfs and udev's links are read here.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import field
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,8 @@ from quorate.rrd.layout import STORAGE, TIME
 from quorate.schema import TRUE_WORDS
 from quorate.storage import space
 from quorate.storage.backends.ceph import client as ceph_client
+from quorate.storage.backends.files import share_identity
+from quorate.storage.backends.iscsi.identity import LunNames
 from quorate.storage.backends.lvm.thin_alerts import Gauge, Level, pool_gauges
 from quorate.storage.backends.restic.last_contact import last_error
 from quorate.storage.names import StorageError
@@ -45,11 +47,15 @@ class Directory:
     mountpoint: str | None = None
     """Must be mounted, or its usage would be that of the file system below it."""
     is_cephfs: bool = False
+    share: Storage | None = field(default=None, compare=False)
+    """The storage, if its mount must be a certain share."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeGroup:
     group: str
+    lun: str = ""
+    """The name of its ``base`` in /dev/disk/by-id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,6 +102,8 @@ class Status:
     storage: LocalStorage
     space: Space | SpaceError
     gauges: tuple[Gauge, ...] = ()
+    changed_luns: tuple[str, ...] = ()
+    """A warning for each LUN of a target that the server has replaced. The other LUNs remain usable."""
 
     @property
     def warning(self) -> str:
@@ -143,7 +151,8 @@ def spaces(
 
 def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: Ask) -> list[Status]:
     """Query all storages at once. Paths are below ``root``."""
-    plans = {storage.name: _plan(storage, mounted, root) for storage in found}
+    wrong = {name: SpaceError(problem, absent=True) for name, problem in _mismatches(found, root)}
+    plans = {storage.name: wrong.get(storage.name) or _plan(storage, mounted, root) for storage in found}
     reads = {
         each.name: ceph_client.service_question(
             ceph_client.storage_client(each.name, each.place.storage, Settings(root)), each.place.storage
@@ -162,7 +171,7 @@ def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: 
     for storage in found:
         plan, place = plans[storage.name], storage.place
         if not isinstance(plan, Question):
-            result.append(Status(storage, plan))
+            result.append(Status(storage, plan, changed_luns=_changed_luns(place, root)))
             continue
         answer = answers[plan.name]
         if isinstance(place, VolumeGroup | ThinPool):
@@ -176,13 +185,52 @@ def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: 
                 ceph_client.check_service(answers[reads[storage.name].name])
             result.append(status)
         except SpaceError as error:
-            result.append(Status(storage, error))
+            result.append(Status(storage, _with_advice(place, error)))
     return result
 
 
 def storage_value(found: Space, now: int) -> bytes:
     """Encode a storage's usage for publishing to the cluster; the same in every status format."""
     return STORAGE.value({TIME: now, "total": found.total, "used": found.used})
+
+
+def _mismatches(storages: Sequence[LocalStorage], root: Path) -> Iterator[tuple[str, str]]:
+    """Yield name and problem of each storage whose mount or LUN is not the configured one."""
+    settings, mounts, luns = Settings(root), None, None
+    for storage in storages:
+        match storage.place:
+            case Directory(mountpoint=str(mountpoint), share=Storage() as share):
+                mounts = mounts or share_identity.read_table(settings)
+                mount = mounts.get(mountpoint)
+                if mount and not share_identity.is_configured(settings, storage.name, share, mount):
+                    yield storage.name, share_identity.describe_mismatch(share, mountpoint, mount)
+            case VolumeGroup(lun=lun) if lun:
+                luns = luns or LunNames(root)
+                if problem := luns.mismatch(lun):
+                    yield storage.name, problem
+                elif not luns.exists(lun):
+                    yield storage.name, f"its LUN '{lun}' is not present"
+
+
+def _changed_luns(place: Place, root: Path) -> tuple[str, ...]:
+    if not isinstance(place, IscsiTarget):
+        return ()
+    disks = []
+    for session in (root / "sys/class/iscsi_session").glob("session*"):
+        with contextlib.suppress(OSError):  # logged out meanwhile
+            if _is_session_of(session, place.name):
+                disks += [disk.name for disk in session.glob("device/target*/*/block/sd*")]
+    return tuple(LunNames(root).mismatches(disks))
+
+
+def _is_session_of(session: Path, target: str) -> bool:
+    return (session / "targetname").read_text("utf-8", "replace").strip().lower() == target.lower()
+
+
+def _with_advice(place: Place, error: SpaceError) -> SpaceError:
+    if isinstance(place, Directory) and place.share and str(error).endswith("Stale file handle"):
+        return SpaceError(f"{error}: {share_identity.unmount_advice(place.path)}", absent=error.absent)
+    return error
 
 
 def _plan(storage: LocalStorage, mounted: Set[str], root: Path) -> Question | Space | SpaceError:
@@ -218,7 +266,7 @@ def _session(root: Path, target: str) -> Space | SpaceError:
     states = []
     for session in (root / "sys/class/iscsi_session").glob("session*"):
         with contextlib.suppress(OSError):  # logged out meanwhile
-            if (session / "targetname").read_text("utf-8", "replace").strip().lower() == target.lower():
+            if _is_session_of(session, target):
                 states.append((session / "state").read_text().strip())
     if "LOGGED_IN" in states:
         return Space(0, 0)
@@ -270,9 +318,11 @@ def _place(storage: Storage) -> Place | None:
         if not path.startswith("/"):
             return None
         mountpoint = _mountpoint(kind, path, values.get("is_mountpoint", "no"))
-        return Directory(path=path, mountpoint=mountpoint, is_cephfs=kind == "cephfs")
+        share = storage if traits_of(kind).is_share else None
+        return Directory(path=path, mountpoint=mountpoint, is_cephfs=kind == "cephfs", share=share)
     if kind == "lvm" and "vgname" in values:
-        return VolumeGroup(group=values["vgname"])
+        lun = values.get("base", "").partition(":")[2].split(".", 3)[-1]
+        return VolumeGroup(group=values["vgname"], lun=lun)
     if kind == "lvmthin" and "vgname" in values and "thinpool" in values:
         return ThinPool(group=values["vgname"], pool=values["thinpool"])
     if kind == "zfspool" and _DATASET.fullmatch(values.get("pool", "")):

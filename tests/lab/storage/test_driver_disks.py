@@ -8,6 +8,7 @@ import pytest
 from lab import wait_for
 from tests.lab.guide import perform_and_count
 from tests.lab.storage.support_disks import DISKS, NodeApi, RefusedError, disks_guide, prepare, sh, troubles
+from tests.lab.storage.support_lvm import Interpreter
 
 pytestmark = pytest.mark.timeout(3600)
 long = pytest.mark.long
@@ -353,3 +354,113 @@ def test_hanging_disk_blocks_no_other_status(node, api, suspended):
 
     finally:
         sh(node, f"dmsetup resume {suspended}")
+
+
+EXPORTS = """
+mkdir -p /srv/nas/old /srv/nas/new; ln -sfn new /srv/nas/link
+echo '/srv/nas 10.77.0.0/24(rw,no_root_squash,no_subtree_check)' > /etc/exports
+systemctl start rpcbind nfs-server; exportfs -r
+"""
+
+
+def cure(node, message):
+    """Run the command that an error message names."""
+    sh(node, re.search(r"then run '([^']+)'", message)[1])
+
+
+@long
+def test_mount_of_another_export_is_refused_until_it_is_unmounted(node, api):
+    sh(node, EXPORTS)
+    api("POST", "/storage", storage="nas", type="nfs", server="n1", export="/srv/nas/old")
+    sh(node, "sed -i s,nas/old,nas/new, /etc/pve/storage.cfg")  # as if another node had added it again
+    with pytest.raises(RefusedError, match=r"'n1:/srv/nas/old' .* instead of 'n1:/srv/nas/new'") as refused:
+        api("POST", "/nodes/n1/storage/nas/content", vmid=100, filename="vm-100-disk-0.raw", size="1M")
+    assert "fails too" not in str(refused.value)
+    assert sh(node, "findmnt -rno TARGET -t nfs,nfs4") == "/mnt/pve/nas"
+    states, reasons = status(node)
+    assert states["nas"] == "inactive"
+    cure(node, reasons)
+    api("GET", "/nodes/n1/storage/nas/content")
+    assert sh(node, "cd /srv/nas; find old new -mindepth 1").split() == ["old/images", "new/images"]
+
+    sh(node, "cd /srv/nas; cp -a new copy; rm -r new; mv copy new")  # a restore on the server
+    states, reasons = status(node)
+    assert (states["nas"], "Stale file handle" in reasons) == ("inactive", True)
+    cure(node, reasons)
+    api("GET", "/nodes/n1/storage/nas/content")
+    sh(node, "umount /mnt/pve/nas")
+
+
+@long
+def test_existing_mounts_of_the_configured_export_are_accepted(node, api):
+    """The kernel lists most of these under another name than storage.cfg has."""
+    sh(node, EXPORTS)
+    address = node.address()
+    mounts = {
+        "slash": (4, "n1:/srv/nas/old/", "N1", "/srv/nas/old/"),
+        "link": (4, "n1:/srv/nas/link", "n1", "/srv/nas/link"),
+        "root": (4, "n1:/", "n1", "/"),
+        "address": (4, f"{address}:/srv/nas/old", address, "/srv/nas/old"),
+        "name": (3, f"{address}:/srv/nas/new", "n1", "/srv/nas/new"),
+    }
+    for name, (version, source, server, export) in mounts.items():
+        sh(node, f"mkdir -p /mnt/pve/{name}; mount -t nfs -o vers={version},nolock {source} /mnt/pve/{name}")
+        api("POST", "/storage", storage=name, type="nfs", server=server, export=export, create_subdirs=0)
+    assert status(node)[0] == dict.fromkeys(("local", *mounts), "active")
+    sh(node, "umount -a -t nfs,nfs4")
+
+
+@long
+def test_replaced_luns_are_refused_as_disk_and_as_base(node, api):
+    target, unit = "iqn.2026-01.lab.n1:luns", "tgtadm --mode logicalunit --tid 2"
+
+    def mapping(number, name):
+        """Return the commands that map a LUN. tgt derives the WWID from the hex digits of ``scsi_id``."""
+        return (
+            f"{unit} --lun {number} --op delete || true; truncate -s 32M /srv/{name}\n"
+            f"{unit} --lun {number} --op new --backing-store /srv/{name}\n"
+            f"{unit} --lun {number} --op update --params scsi_id={name},scsi_sn={name}\n"
+        )
+
+    sh(
+        node,
+        f"""systemctl start tgt; modprobe iscsi_tcp
+        tgtadm --mode target --op new --tid 2 --targetname {target}
+        tgtadm --mode target --op bind --tid 2 --initiator-address ALL
+        {mapping(1, "aa")}{mapping(2, "bb")}""",
+    )
+    api("POST", "/storage", storage="san", type="iscsi", portal=node.address(), target=target)
+    disk, base = sorted(row["volid"] for row in api("GET", "/nodes/n1/storage/san/content"))
+    api("POST", "/storage", storage="group", type="lvm", vgname="group", base=base)
+    with Interpreter(node) as python:
+        python(f"write({disk!r}, b'first'); sh('udevadm settle')")
+        # One at a time: tgt announces a change on the other LUNs, which makes udev renew their links
+        python(
+            f"""
+            from quorate.storage.backends.iscsi import driver
+            driver.REFRESH_INTERVAL = 1e6  # the change comes right after a refresh
+            sh({mapping(1, "cc")!r})
+            with refused("is no longer LUN"):
+                write({disk!r}, b"wrong")
+            sh("cp /srv/bb /srv/dd")  # a clone, so LVM notices nothing
+            sh({mapping(2, "dd")!r})
+            with refused("is no longer LUN"):
+                storages.allocate("group", 100, MIB)
+            for volid in ({disk!r}, "group:vm-100-disk-0"):
+                with refused("is no longer LUN"):
+                    storages.check_identity(volid)
+            """
+        )
+        states, reasons = status(node)
+        assert (states["san"], states["group"]) == ("active", "inactive")
+        warnings = re.findall("warning: storage 'san': .*", reasons)
+        assert len(warnings) == 2, reasons
+        sh(node, "cmp -n 4096 /srv/cc /dev/zero; cmp /srv/bb /srv/dd")
+
+        sh(node, mapping(1, "bb") + mapping(2, "aa"))  # both return, with swapped numbers
+        for warning in warnings:
+            cure(node, warning)
+        sh(node, "udevadm settle; rm /run/quorate-iscsi/san")
+        python(f"assert read({disk!r}).startswith(b'first'); storages.allocate('group', 100, MIB)")
+    assert status(node) == (dict.fromkeys(("local", "san", "group"), "active"), "")
+    sh(node, "iscsiadm --mode node --logoutall=all")

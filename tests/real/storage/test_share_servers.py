@@ -24,7 +24,7 @@ from quorate.base.settings import PACKAGE_DIR
 from tests.support.samba import SAMBA
 
 PACKAGES = "nfs-ganesha-vfs samba nfs-common cifs-utils qemu-system-x86 qemu-utils"
-PROGRAMS = ("mount", "umount", "mount.nfs", "mount.cifs", "qemu-img", "qemu-io", "realpath")
+PROGRAMS = ("mount", "umount", "mount.nfs", "mount.cifs", "qemu-img", "qemu-io", "realpath", "unshare", "sh")
 SERVERS = ("ganesha.nfsd", "smbd", "smbpasswd", "qemu-system-x86_64")
 pytestmark = [
     pytest.mark.real,
@@ -126,6 +126,17 @@ try:
 except Exception as err:
     said = str(err).partition(" (command ")[0].rpartition(": ")[2]
 print("RESULT", json.dumps(["locking", said]), flush=True)
+for options in ("share OPEN\\n subdir /", "share open\\n subdir /images"):
+    changed = parse_storages(f"cifs: open\\n server 10.0.2.2\\n {options}\\n")
+    try:
+        said = Storages(Host(settings=Settings(), node="n1"), changed).activate("open")
+    except Exception as err:
+        said = ["umount /mnt/pve/open" in str(err), str(err).partition("fails too")[2]]
+    print("RESULT", json.dumps(said), flush=True)
+subprocess.run(["umount", "/mnt/pve/open"], check=True)
+Storages(Host(settings=Settings(), node="n1"), changed).activate("open")
+aliases = [path.name for path in Path("/run/quorate-storage/aliases").glob("*")]
+print("RESULT", json.dumps(aliases), flush=True)
 """
 GANESHA = """NFS_CORE_PARAM {{ Protocols = 3, 4; mount_path_pseudo = true; }}
 NFSV4 {{ Graceless = true; }}
@@ -185,7 +196,9 @@ def test_disks_on_shares_of_real_servers(tmp_path: Path) -> None:
         ["open", True, False, False],
     ]
     # The reason for "nobrl"
-    assert found[7:] == [["locking", "Permission denied"]], said.stdout[-4000:]
+    assert found[7:8] == [["locking", "Permission denied"]], said.stdout[-4000:]
+    # Another spelling is accepted, another subdir is refused, and every mount is recognized by its name
+    assert found[8:] == [None, [True, ""], []], said.stdout[-4000:]
 
 
 def files(kernel: Path) -> Iterator[tuple[str, int, bytes, int]]:

@@ -29,8 +29,9 @@ def test_unlocked_disk_counts_as_used_only_if_its_lock_could_be_invisible(
     monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
     settings = Settings(root=tmp_path)
     guests = {"200": {"node": node, "type": "qemu", "version": 1}}
+    mount = "//nas/vms /share cifs" if storage.startswith("cifs") else "nas:/vms /share nfs4"
     for path, text in {
-        settings.at("/proc/mounts"): "nas /share fs rw 0 0\n",
+        settings.at("/proc/mounts"): f"{mount} rw 0 0\n",
         settings.at("/share/images/106/vm-106-disk-0.raw"): "",
         settings.mountpoint / "storage.cfg": storage,
         settings.mountpoint / ".vmlist": json.dumps({"version": 1, "ids": guests}),

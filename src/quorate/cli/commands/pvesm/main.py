@@ -205,8 +205,9 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
         lines.append((name, row["type"], state, str(total), str(used), str(total - used), share))
         if isinstance(space, Exception):
             print(f"storage '{name}' is not available: {space}", file=sys.stderr)
-        elif status is not None and status.warning:
-            print(f"warning: storage '{name}': {status.warning}", file=sys.stderr)
+        elif status is not None:
+            for warning in filter(None, (status.warning, *status.changed_luns)):
+                print(f"warning: storage '{name}': {warning}", file=sys.stderr)
     if terminal_width(sys.stdout) is not None:
         lines = [(*others, share.strip()) for *others, share in lines]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]

@@ -22,6 +22,7 @@ from quorate.storage.backends.ceph.client import (
 )
 from quorate.storage.backends.ceph.keys import CephKeys
 from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.backends.files.share_identity import normal_host, unmount_advice
 from quorate.storage.names import StorageError
 from quorate.storage.tools import ToolError, require_tool, run_tool
 from quorate.storage.usage import mounted_types
@@ -88,7 +89,7 @@ def mount_unit(storage: Storage, client: CephClient, path: Path) -> str:
 
 
 class CephfsDriver(DirectoryDriver):
-    """A file system that the administrator mounted at the storage's path is used as it is."""
+    """An administrator's own mount of the configured CephFS is used as it is."""
 
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
         self._keys.add(secrets)
@@ -116,7 +117,7 @@ class CephfsDriver(DirectoryDriver):
         if not self._is_mounted() or self._is_outdated():
             with self._locked():
                 if self._is_mounted() and self._is_outdated():
-                    self._unmount()
+                    self._unmount_outdated()
                 if not self._is_mounted():
                     self._mount()
         try:
@@ -126,6 +127,15 @@ class CephfsDriver(DirectoryDriver):
                 raise
             self._mount_again()
             super().activate()
+
+    def _unmount_outdated(self) -> None:
+        try:
+            self._unmount()
+        except StorageError as err:
+            raise StorageError(
+                f"'{self._path}' was mounted with another monhost, fs-name or subdir:"
+                f" {unmount_advice(str(self._path))}; {err}"
+            ) from err
 
     def _mount_again(self) -> None:
         with self._locked():
@@ -161,11 +171,17 @@ class CephfsDriver(DirectoryDriver):
         return str(self._path) in mounts or self.files.root.is_symlink()  # the base class checks a link
 
     def _is_outdated(self) -> bool:
-        """Return whether we mounted another file system or directory than the storage now names."""
+        """Return whether we mounted another cluster, file system or directory than the storage now names."""
         try:
-            return _description(self.storage) not in self._unit.read_text().splitlines()
+            lines = self._unit.read_text().splitlines()
         except FileNotFoundError:
             return False
+        if _description(self.storage) not in lines:
+            return True
+        source = next((line.removeprefix("What=") for line in lines if line.startswith("What=")), "")
+        before = _hosts(source.partition(":/")[0].replace("%%", "%"))
+        now = _hosts(str(self.storage.options.get("monhost", "")))
+        return before != now and before.isdisjoint(now)  # monitors are replaced one at a time
 
     def _is_dead(self, error: StorageError) -> bool:
         """Return whether our own mount fails in a way that only a remount fixes."""
@@ -229,6 +245,10 @@ def unit_name(path: Path) -> str:
         for byte in bytes(path).strip(b"/")
     )
     return (f"\\x2e{name[1:]}" if name.startswith(".") else name) + ".mount"
+
+
+def _hosts(monitors: str) -> set[str]:
+    return {normal_host(monitor.host) for monitor in parse_monitors(monitors)}
 
 
 def _description(storage: Storage) -> str:

@@ -54,6 +54,9 @@ class DirectoryDriver(Driver):
         if self.files.may_activate_unattended():
             self.activate()
 
+    def check_identity(self, volume: VolumeName) -> None:
+        self.files.check_share()
+
     def check_serving(self) -> None:
         self.files.check_not_bare()
         self.activate()

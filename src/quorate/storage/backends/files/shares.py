@@ -14,11 +14,15 @@ from quorate.base.process.commands import CommandError
 from quorate.config.storage import Storage, mount_port
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
+from quorate.storage.backends.files.share_identity import Mount, configured_source, parse_table
 from quorate.storage.names import StorageError
 
 PORTS: Final = {"nfs": 2049, "cifs": 445}
 ONLINE_SECONDS: Final = 2.0
 MOUNT_SECONDS: Final = 60.0
+TRIAL_DIRECTORY: Final = "/run/quorate-storage/trial"
+_TRIAL: Final = ("unshare", "--mount", "sh", "-c", '"$0" -n "$@" && cat /proc/mounts')
+"""The mount disappears with its namespace, however the command ends."""
 
 
 def credentials_file(name: str) -> str:
@@ -29,10 +33,8 @@ def credentials_file(name: str) -> str:
 def mount_words(name: str, storage: Storage, directory: Path, credentials: Path | None) -> list[str]:
     """Return the argv that mounts a share. ``credentials``: None for guest access."""
     values = {key: str(value) for key, value in storage.options.items()}
-    server = f"[{values['server']}]" if ":" in values["server"] else values["server"]
     if storage.kind == "nfs":
         options = [values["options"]] if "options" in values else []
-        source = f"{server}:{values['export']}"
     else:
         # SMB locks are mandatory: the bytes that QEMU locks in an image could no longer be written
         options = ["soft", "nobrl"]
@@ -43,9 +45,8 @@ def mount_words(name: str, storage: Storage, directory: Path, credentials: Path 
         options += [f"domain={values['domain']}"] if "domain" in values else []
         options += [f"vers={values.get('smbversion', 'default')}"]
         options += [values["options"]] if "options" in values else []
-        source = f"//{values['server']}/{values['share']}{values.get('subdir', '')}"
     given = ["-o", ",".join(options)] if options else []
-    return ["mount", "-t", storage.kind, *given, "--", source, str(directory)]
+    return ["mount", "-t", storage.kind, *given, "--", configured_source(storage), str(directory)]
 
 
 def has_shared_locks(storage: Storage) -> bool:
@@ -82,6 +83,16 @@ def connect(server: str, port: int) -> None:
 
 def mount_share(name: str, storage: Storage, directory: Path, host: Host) -> None:
     """Mount a share if its server responds; programs would hang on a dead one. Raises StorageError."""
+    _mount(name, storage, directory, host)
+
+
+def trial_mount(name: str, storage: Storage, host: Host) -> Mount | None:
+    """Return how the kernel lists the share, by mounting it in a private namespace. Raises StorageError."""
+    directory = host.settings.at(TRIAL_DIRECTORY)
+    return parse_table(_mount(name, storage, directory, host, _TRIAL)).get(str(directory))
+
+
+def _mount(name: str, storage: Storage, directory: Path, host: Host, wrapper: tuple[str, ...] = ()) -> str:
     server = str(storage.options["server"])
     try:
         connect(server, server_port(storage))
@@ -92,7 +103,7 @@ def mount_share(name: str, storage: Storage, directory: Path, host: Host) -> Non
     try:
         directory.mkdir(parents=True, exist_ok=True)
         words = mount_words(name, storage, directory, secret if secret.exists() else None)
-        host.run(words, timeout=MOUNT_SECONDS)
+        return host.run([*wrapper, *words], timeout=MOUNT_SECONDS).stdout
     except OSError as err:
         raise StorageError(f"unable to mount storage '{name}' at '{directory}': {err.strerror}") from err
     except CommandError as err:

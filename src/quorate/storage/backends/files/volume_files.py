@@ -7,6 +7,7 @@ would fill the node's root disk, and be hidden by the next mount.
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import json
 import os
@@ -25,7 +26,7 @@ from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import space
 from quorate.storage.archive_names import parse_archive_name
-from quorate.storage.backends.files import mount_points, shares
+from quorate.storage.backends.files import mount_points, share_identity, shares
 from quorate.storage.driver import VolumeInfo
 from quorate.storage.images import check_self_contained
 from quorate.storage.names import (
@@ -41,6 +42,7 @@ from quorate.storage.names import (
 )
 from quorate.storage.replicas.paths import remove_staging
 from quorate.storage.stall import BackgroundSteps, StalledError
+from quorate.storage.traits import traits_of
 from quorate.storage.transfer import qemu_img
 from quorate.storage.transfer.flushing import flush_directory, flush_tree, flush_volume
 from quorate.storage.usage import Directory as Place, local_storages, read_mounts
@@ -103,10 +105,12 @@ class DirectoryStorage:
     def activate(self) -> None:
         """Ensure that the storage is mounted, exists, and has its content directories."""
         self._check_mounted()
+        self.check_share()
         is_cephfs = self.storage.kind == "cephfs"
         with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
             question = (space.ceph_directory if is_cephfs else space.directory)(self.root)
             there = prober.ask([question])[question.name]
+        self.check_share()  # the query may have triggered an automount
         usual = self.storage.options.get("mkdir", True)
         if there.failure is not None:
             if there.late:
@@ -122,6 +126,21 @@ class DirectoryStorage:
                 place = {"rootdir": "images"}.get(content, content)
                 if place in PLACES:
                     self._make(self.place(place))
+
+    def check_share(self) -> None:
+        """Refuse a mount that is not the configured share. Contacts the server only if their names differ."""
+        if (found := self._unconfirmed_mount()) is None:
+            return
+        mountpoint, mount = found
+        problem, trial = share_identity.describe_mismatch(self.storage, mountpoint, mount), None
+        if self.storage.kind in shares.PORTS:
+            try:
+                trial = shares.trial_mount(self.name, self.storage, self.host)
+            except StorageError as err:
+                raise self._inactive(f"{problem}. The configured share fails too: {err}") from err
+        if trial is None or not share_identity.is_same_share(mount, trial):
+            raise self._inactive(problem)
+        share_identity.record_alias(self.host.settings, self.name, self.storage, mount)
 
     def check_not_bare(self) -> None:
         """Refuse a directory that should hold volumes, but seems to be waiting for a mount."""
@@ -453,7 +472,7 @@ class DirectoryStorage:
 
     def _check_mounted(self) -> None:
         mountpoint = self._mountpoint()
-        if mountpoint is None or self._is_mounted(mountpoint):
+        if mountpoint is None or self._mounted_at(mountpoint):
             return
         if self.storage.kind not in shares.PORTS:
             raise self._inactive(
@@ -466,20 +485,33 @@ class DirectoryStorage:
                 self._failing(f"unable to mount storage '{self.name}'"),
                 file_lock(lock, shares.MOUNT_SECONDS, mode=0o600),
             ):
-                if not self._is_mounted(mountpoint):
+                if not self._mounted_at(mountpoint):
                     shares.mount_share(self.name, self.storage, self.root, self.host)
+                    if found := self._unconfirmed_mount():
+                        share_identity.record_alias(self.host.settings, self.name, self.storage, found[1])
         except LockTimeoutError as err:
             raise self._inactive("another process is still mounting it: check its server") from err
 
-    def _is_mounted(self, mountpoint: str) -> bool:
+    def _unconfirmed_mount(self) -> tuple[str, share_identity.Mount] | None:
+        """Return mount point and mount of a share, unless it is known to be the configured one."""
+        mountpoint = self._mountpoint() if traits_of(self.storage.kind).is_share else None
+        if mountpoint is None or (real := self._mounted_at(mountpoint)) is None:
+            return None
+        mount = share_identity.read_table(self.host.settings).get(real)
+        if mount is None or share_identity.is_configured(self.host.settings, self.name, self.storage, mount):
+            return None
+        return real, mount
+
+    def _mounted_at(self, mountpoint: str) -> str | None:
+        """Return the mount point as the kernel lists it; None if nothing is mounted there."""
         mounted = read_mounts(self.host.settings)
         if mountpoint in mounted:
-            return True
+            return mountpoint
         # A symlink to it is accepted. Resolved in a separate process, since a dead share would block.
         question = Question("real", ("realpath", "-e", "--", str(self.host.settings.at(mountpoint))))
         with contextlib.closing(Prober()) as prober:
             real = prober.ask([question])[question.name].text.strip()
-        return real in {str(self.host.settings.at(path)) for path in mounted}
+        return {str(self.host.settings.at(path)): path for path in mounted}.get(real)
 
     def _check_mounts_above(self, directory: Path) -> None:
         if problem := mount_points.missing_mount(self.host, directory):
@@ -511,7 +543,10 @@ class DirectoryStorage:
         try:
             yield
         except OSError as err:
-            raise StorageError(f"{what}: {err.strerror} ('{err.filename}')") from err
+            text = f"{what}: {err.strerror} ('{err.filename}')"
+            if err.errno == errno.ESTALE and self.storage.kind in shares.PORTS:
+                text += f": if this persists, {share_identity.unmount_advice(str(self.root))}"
+            raise StorageError(text) from err
 
 
 def _unlink(path: Path, timeout: float) -> None:

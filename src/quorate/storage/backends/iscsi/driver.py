@@ -9,6 +9,7 @@ from typing import Final
 
 from quorate.storage.backends.block import BlockDriver
 from quorate.storage.backends.iscsi import guest_luns
+from quorate.storage.backends.iscsi.identity import LunNames
 from quorate.storage.backends.iscsi.target import BY_ID, Lun, Target
 from quorate.storage.driver import Feature, Transfer, Volume, VolumeInfo
 from quorate.storage.location import BlockDevice, Location
@@ -87,7 +88,7 @@ class IscsiDriver(BlockDriver):
 
     def is_open(self, volume: VolumeName) -> bool:
         try:
-            device = f"/dev/{self.find_lun(volume).device}"
+            device = f"/dev/{self._linked_lun(volume).device}"
         except VolumeMissingError:
             return False
         # Reads only the links: stat would block on the files of other, hanging storages
@@ -105,11 +106,32 @@ class IscsiDriver(BlockDriver):
     def activate_volume(self, volume: VolumeName, snapshot: str | None = None) -> Location:
         if snapshot is not None:
             raise self.unsupported(volume, "snapshotted")
-        guest_luns.reserve(self.host, self.volid(volume), self.find_lun(volume))
+        guest_luns.reserve(self.host, self.volid(volume), self.find_lun(volume, rescan=True))
         return self.location(volume)
 
-    def find_lun(self, volume: VolumeName) -> Lun:
-        """Return a volume's LUN. Its name is a user's input, and could lead to any disk of this node."""
+    def check_identity(self, volume: VolumeName) -> None:
+        self._check_name(volume, LunNames(self.host.settings.root))
+
+    def find_lun(self, volume: VolumeName, *, rescan: bool = False) -> Lun:
+        """Return a volume's LUN, after checking its identity.
+
+        ``rescan``: ask the server now. Otherwise its answer can be `REFRESH_INTERVAL` old.
+        """
+        names = LunNames(self.host.settings.root)
+        if not _link(volume).exists():
+            self._check_name(volume, names)  # it may be present under an outdated name
+        lun = self._linked_lun(volume)
+        if rescan:
+            self.target.rescan_disks(names.disks(lun.device), f"unable to rescan '{self.volid(volume)}'")
+        self._check_name(volume, names, may_query=True)
+        return self._linked_lun(volume)  # the rescan can make udev remove the link
+
+    def _check_name(self, volume: VolumeName, names: LunNames, *, may_query: bool = False) -> None:
+        if problem := names.mismatch(_link(volume).name, may_query=may_query):
+            raise StorageError(f"unable to use volume '{self.volid(volume)}': {problem}")
+
+    def _linked_lun(self, volume: VolumeName) -> Lun:
+        """Follow a volume's link. Its name is a user's input, and could lead to any disk of this node."""
         link = _link(volume)
         if not link.exists():
             raise VolumeMissingError(f"volume '{self.volid(volume)}' does not exist")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +23,7 @@ COMMAND_SECONDS: Final = 30.0
 
 _SESSIONS: Final = Path("/sys/class/iscsi_session")
 _CONNECTIONS: Final = Path("/sys/class/iscsi_connection")
+_DISKS: Final = "device/target*/*/block/sd*"
 _TARGET: Final = re.compile(r"[^\s/-][^\s/]*")
 _PORTAL: Final = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|(\w[\w.-]*))(?::([0-9]{1,5}))?", re.ASCII)
 _SESSION_EXISTS, _NO_RECORDS = 15, 21
@@ -101,6 +103,16 @@ class Target:
         if len(self.luns()) < len({disk.parent.parent.name.partition(":")[2] for disk in self._disks()}):
             run_tool(["udevadm", "settle", f"--timeout={COMMAND_SECONDS:.0f}"], what, accept=(0, 1))
 
+    def rescan_disks(self, names: Collection[str], what: str) -> None:
+        """Make the kernel read the identity of these disks again, on the paths that work."""
+        files = [
+            str(disk / "device/rescan")
+            for session in self._working_sessions()
+            for disk in session.glob(_DISKS)
+            if disk.name in names
+        ]
+        run_tool(["tee", *files], what, timeout=COMMAND_SECONDS, stdin="1")  # the write can block
+
     def luns(self) -> list[Lun]:
         """Return the disks for which udev has created a link."""
         links: dict[str, list[str]] = {}
@@ -121,7 +133,7 @@ class Target:
         return sorted(found.values(), key=lambda lun: [int(part) for part in lun.address.split(".")])
 
     def _disks(self) -> list[Path]:
-        return [disk for session in self._sessions() for disk in session.glob("device/target*/*/block/sd*")]
+        return [disk for session in self._sessions() for disk in session.glob(_DISKS)]
 
     def _sessions(self) -> list[Path]:
         return [

@@ -24,7 +24,14 @@ def activate_base(group: VolumeGroup) -> Lun:
     driver = IscsiDriver(name, storage, group.host)
     volume = driver.parse_name(lun)
     driver.activate()
-    return driver.find_lun(volume)
+    return driver.find_lun(volume, rescan=True)
+
+
+def check_base(group: VolumeGroup) -> None:
+    """Raise if the group's LUN is known to be replaced. Does not contact the server."""
+    name, storage, lun = _base(group)
+    driver = IscsiDriver(name, storage, group.host)
+    driver.check_identity(driver.parse_name(lun))
 
 
 def create_group(group: VolumeGroup) -> None:

@@ -50,6 +50,10 @@ class LvmDriver(LogicalVolumeDriver):
             lvm_on_lun.activate_base(self.group)
         self.group.require()
 
+    def check_identity(self, volume: VolumeName) -> None:
+        if "base" in self.storage.options:
+            lvm_on_lun.check_base(self.group)
+
     def holds(self, found: LogicalVolume) -> bool:
         return found.kind in f"{LISTED}oOC"  # also with an administrator's snapshot or cache
 
