@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from quorate.base.dataclass import dataclass
 from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host
@@ -57,6 +59,17 @@ def file_route(volume: str, storage: str) -> Route:
     with_snapshots = name.format in ("qcow2", "vmdk")
     streams = formats_of(name, with_snapshots=with_snapshots)
     return Route(volume=f"{storage}:{name.file}", streams=streams, with_snapshots=with_snapshots)
+
+
+def identity_blockers(storages: Storages, shared: Iterable[str]) -> list[str]:
+    """Report shared volumes for which this node has a wrong share or LUN: the target has other data."""
+    blockers = []
+    for volid in shared:
+        try:
+            storages.check_identity(volid)
+        except StorageError as err:
+            blockers.append(f"can't migrate volume '{volid}': {err}")
+    return blockers
 
 
 def stored_snapshots(storages: Storages, volume: str) -> list[str]:

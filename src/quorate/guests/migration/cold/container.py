@@ -16,7 +16,9 @@ from quorate.guests.lxc.run import control, output_log, runtime
 from quorate.guests.migration.cold.guest import LocalVolume
 from quorate.guests.migration.container.plan import plan_migration, rename_volumes
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.routes import identity_blockers
 from quorate.node.host import Host
+from quorate.storage.storages import Storages
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +39,7 @@ class ColdContainer:
         plan = plan_migration(self.host, file, options.target, running=False, mapping=options.mapping)
         return [
             LocalVolume(move.volume.volid, move.volume.has_snapshots) for move in plan.moves
-        ], plan.blockers
+        ], plan.blockers + identity_blockers(Storages(self.host), plan.shared)
 
     def misread(self, file: GuestFile) -> Iterator[str]:
         """Proxmox VE has all options of containers."""

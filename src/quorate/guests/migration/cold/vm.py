@@ -12,6 +12,7 @@ from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.migration import disks
 from quorate.guests.migration.cold.guest import LocalVolume
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.routes import identity_blockers
 from quorate.guests.migration.sockets import release_volumes
 from quorate.guests.migration.vm.preconditions import Situation
 from quorate.guests.qemu.config.drives import Drive
@@ -20,6 +21,7 @@ from quorate.guests.qemu.hardware.machine_type import created_by_release
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
+from quorate.storage.storages import Storages
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,8 @@ class ColdVm:
         plan = situation.plan(with_local_disks=True)
         refused = [*plan.refused]
         refused += disks.missing(situation.disks, situation.storages, self.host.node, node, options.mapping)
+        shared = (disk.file for disk in situation.disks if disk.shared)
+        refused += identity_blockers(Storages(self.host), shared)
         if not options.force:
             refused += [f"it uses a device of this node: {key}" for key in situation.resources]
             refused += situation.mapping_blockers(node)

@@ -24,7 +24,7 @@ from quorate.guests.migration.container.transfers import VolumeTransfer
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError, migrate
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.routes import identity_blockers, stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.vm.task import Begin, known_proxmox_blockers, logged, runs_cold, supervised
 from quorate.guests.replication.run import update_replica
@@ -136,7 +136,7 @@ def _storage_blockers(host: Host, plan: Plan) -> list[str]:
                 warn_of_lost_snapshots(host, volid, stored_snapshots(storages, volid))
         except StorageError as err:
             problems.append(f"can't migrate volume '{volid}': {err}")
-    return problems
+    return problems + identity_blockers(storages, plan.shared)
 
 
 def _replicated(host: Host, vmid: int, file: GuestFile, target: str) -> list[str]:
