@@ -288,7 +288,7 @@ class GuestBackup:
                 raise BackupError(
                     f"There is a max backup limit of {limit} enforced by the target storage or the vzdump"
                     " parameters. Either increase the limit or delete old backups."
-                    " To have them pruned instead, use '--remove 1' (web UI: 'Prune older backups')."
+                    " To keep them all, use '--prune-backups keep-all=1', or make this backup protected."
                 )
 
     def _companions(self, sha256: str) -> dict[str, bytes]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Container, Iterator, Mapping
 
+from quorate.backup.advice import backup_command
 from quorate.doctor.problems import Kind, Trouble
 from quorate.protection.assessment import Assessment
 
@@ -22,7 +23,7 @@ def guest_troubles(
             yield Trouble(kind, evidence, (*protect, f"ha-manager what-if {node}"), subject)
         if backup.code:
             storage, is_volume, _ = str(backup.details.get("volid")).partition(":backup/")
-            again = f"vzdump {vmid} --storage {storage if is_volume else 'STORAGE'}"
+            again = backup_command(vmid, storage) if is_volume else backup_command(vmid)
             commands = (f"{node}# pvenode task list --typefilter vzdump", f"{node}# {again}")
             if backup.code.startswith("RESTORE_TEST_"):
                 again = f"pvesm test-restore {shlex.quote(str(backup.details.get('volid')))}"

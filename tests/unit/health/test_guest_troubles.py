@@ -28,3 +28,11 @@ def test_replica_that_only_proxmox_can_check_is_not_a_failed_check():
 def test_protect_is_suggested_only_where_it_works(node, is_suggested):
     (trouble,) = troubles(answers.stays_down("no node can take it"), node)
     assert ("ha-manager protect 100 --dry-run" in trouble.commands) == is_suggested
+
+
+@pytest.mark.parametrize(("volid", "storage"), [("nas:backup/a.vma", "nas"), (None, "STORAGE")])
+def test_suggested_backup_prunes_nothing(volid, storage):
+    backup = answers.Answer("warning", "without scsi1", "BACKUP_NONE", {"volid": volid})
+    guests = {100: Assessment(answers.not_asked("no HA"), backup)}
+    (trouble,) = guest_troubles(guests, {100: "n1"}, (), is_quorate=True)
+    assert trouble.commands[-1] == f"n1# vzdump 100 --prune-backups keep-all=1 --storage {storage}"

@@ -99,7 +99,7 @@ function BackupDialog({ guest, onClose }: { guest: Resource; onClose: () => void
           <ChoiceField label="Mode" value={mode} onChange={setMode} choices={MODES} />
           <TextField label="Notes" value={notes} onChange={setNotes} fault={errors["notes-template"]} />
           <CheckField label="Protected" hint="It cannot be removed, and is never pruned." value={isProtected} onChange={setProtected} />
-          <CheckField label="Prune older backups" hint="By the storage's retention, once this backup is complete. Without it, the backup is refused if the guest already has as many as the retention keeps." value={prunes} onChange={setPrunes} />
+          <CheckField label="Prune older backups" hint="By the storage's retention, once this backup is complete, even if a job keeps more. Without it, an unprotected backup is refused if the guest already has as many as the retention keeps." value={prunes} onChange={setPrunes} />
         </>
       )}
     </FormDialog>

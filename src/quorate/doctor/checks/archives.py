@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from quorate.backup.advice import backup_command
 from quorate.backup.status import read_status
 from quorate.config.backup.status import DIRECTORY
 from quorate.doctor.problems import Kind, Trouble
@@ -36,7 +37,7 @@ def check_archives(host: Host) -> list[Trouble]:
                 evidence = f"guest {vmid}: '{archive}' was not found on {host.node}"
                 commands = (
                     "pvesm status",
-                    f"{guest.node}# vzdump {vmid} --storage STORAGE  # if it was deleted",
+                    f"{guest.node}# {backup_command(vmid)}  # if it was deleted",
                 )
                 troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, commands, f"guest/{vmid}"))
     return troubles

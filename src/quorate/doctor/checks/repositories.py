@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from quorate.backup.advice import backup_command
 from quorate.backup.status import read_status
 from quorate.config.backup.repository import DEFAULT_SCHEDULE, STATE_SUFFIX, RepositoryState
 from quorate.config.backup.status import DIRECTORY
@@ -80,7 +81,7 @@ def check_repositories(host: Host) -> list[Trouble]:
             and name not in names
             and read_status(host.cfs, vmid).archive == volid
         ):
-            evidence, command = f"guest {vmid}: '{volid}' was not found", f"vzdump {vmid} --storage {storage}"
+            evidence, command = f"guest {vmid}: '{volid}' was not found", backup_command(vmid, storage)
             troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, (command,), f"guest/{vmid}"))
     return troubles
 

@@ -1,0 +1,8 @@
+"""The backup command that findings suggest. Pure."""
+
+from __future__ import annotations
+
+
+def backup_command(vmid: int, storage: str = "STORAGE") -> str:
+    """Return a command that prunes nothing: the storage's retention may keep fewer backups than a job's."""
+    return f"vzdump {vmid} --prune-backups keep-all=1 --storage {storage}"
