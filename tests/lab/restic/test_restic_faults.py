@@ -1,11 +1,13 @@
 """Faults of a repository give a clear error, and leave the guest and the earlier backups whole."""
 
+import base64
 import re
 
 import pytest
 
 from lab import wait_for
 from lab.cluster import wait_mounted
+from lab.roots.layer import ROOT
 from tests.lab.containers.support_running_containers import Ct
 from tests.lab.ha.support_health import findings, protection, sh, wait_codes, wait_findings
 from tests.lab.restic.support_restic import (
@@ -18,6 +20,7 @@ from tests.lab.restic.support_restic import (
     restic,
     restic_node,
     start_in_background,
+    volid_in,
 )
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -195,6 +198,96 @@ def test_damaged_pack_names_its_backups_and_is_repaired(node):
     wait_for(
         lambda: "REPOSITORY_DAMAGED" not in str(findings(node)), timeout=120, period=2, what="it to clear"
     )
+
+
+def damage_largest_pack(node, directory):
+    pack = sh(node, f"ls -S {directory}/data/*/*").split()[0]
+    sh(node, f"cp {pack} intact-pack; echo damage | dd of={pack} bs=1k seek=100 conv=notrunc")
+    return pack
+
+
+def maintenance_status(node, storage):
+    return sh(node, f"pvesh get /nodes/n1/storage/{storage}/maintenance --output-format json")
+
+
+def test_damage_that_a_verification_meets_lasts_until_the_repair(node):
+    add_repository(node, "worn", "/srv/worn", "--prune-backups keep-last=1 --verify-days 0")
+    vm = Vm(node, storage="worn")
+    vm.sh("pvesh create /cluster/backup --id worn --vmid $id --storage worn --schedule 2099-01-01")
+    vm.write_noise(0, 1)
+    first = vm.back_up()
+    pack = damage_largest_pack(node, "/srv/worn")
+    assert "is damaged" in sh(node, f"pvesm verify-backup {first}", fails=True)
+    second = vm.back_up()
+    assert [*backups(node, "worn")] == [first, second]
+    assert protection(node, vm.vmid)["backup"]["state"] == "warning"
+    assert "REPOSITORY_DAMAGED" in sh(node, "pvecm health --refresh || :")
+    assert f"damaged: {second}" in sh(node, "pvesm maintain worn", fails=True)
+
+    sh(node, f"rm {pack}; {restic('/srv/worn')} rebuild-index")
+    vm.back_up("full")
+    assert "is damaged" in sh(node, f"pvesm verify-backup {first}", fails=True)  # its manifest is lost
+    sh(node, f"pvesm free {first}; pvesm verify-backup {second}; pvesm maintain worn")
+    assert protection(node, vm.vmid)["backup"]["state"] == "ok"
+    assert "REPOSITORY_DAMAGED" not in sh(node, "pvecm health --refresh || :")
+    assert [vm.check_backup("incremental")] == [*backups(node, "worn")]
+    sh(node, "pvesh delete /cluster/backup/worn; pvesm remove worn")
+
+
+@pytest.mark.parametrize("kind", ["vm", "ct"])
+def test_every_reader_records_the_damage_that_it_meets(node, kind):
+    add_repository(node, kind, f"/srv/{kind}")
+    if kind == "vm":
+        (vm := Vm(node, storage=kind)).write_noise(0, 1)
+        volid = vm.back_up()
+        readers = [f"qmrestore {volid} 997", f"pvesm test-restore {volid}"]
+    else:
+        Ct(node, 201).create("--start", "1").sh("head -c 9000000 /dev/urandom > /big")
+        volid = volid_in(sh(node, "vzdump 201 --storage ct --exclude-path /bin --exclude-path /usr"))
+        readers = [f"pct restore 997 {volid} --storage local", f"pvesm get-file {volid} /big wrong"]
+    for reader in readers:
+        pack = damage_largest_pack(node, f"/srv/{kind}")
+        assert f"pvesm maintain {kind}" in sh(node, reader, fails=True)
+        assert "is damaged" in maintenance_status(node, kind)
+        sh(node, f"cp intact-pack {pack}; pvesm maintain {kind}")
+        assert "is damaged" not in maintenance_status(node, kind)
+    sh(node, f"pvesm remove {kind}")
+
+
+def test_advice_of_health_keeps_the_backups_of_a_job(node):
+    add_repository(node, "short", "/srv/short", "--prune-backups keep-last=1")
+    vm = Vm(node, storage="short")
+    job = "--id long --vmid $id --storage short --schedule 2099-01-01 --prune-backups keep-last=30"
+    first = vm.back_up()
+    vm.sh(f"pvesh create /cluster/backup {job}; qm stop $id; qm set $id --virtio1 local:0.01")
+    finding = wait_findings(node, key := f"BACKUP_NONE guest/{vm.vmid}")[key]
+    second = volid_in(sh(node, finding["commands"][-1].removeprefix("n1# ")))
+    assert [*backups(node, "short")] == [first, second]
+    sh(node, "pvesh delete /cluster/backup/long; pvesm remove short")
+
+
+def test_guides_forget_spares_records_and_foreign_snapshots(node):
+    [forget] = re.findall(r"^    restic (forget .*)", (ROOT / "docs/guide/restic.md").read_text(), re.M)
+    add_repository(node, "mixed", "/srv/mixed", "--append-only 1")
+    volid, tool = Vm(node, storage="mixed").back_up(), restic("/srv/mixed")
+    for tag in ("private", "quorate", "quorate-record"):
+        for year in (2001, 2002):
+            labels = f"--host {tag} --tag {tag},{tag}@{year} --time '{year}-01-01 00:00:00'"
+            sh(node, f"echo {tag} {year} | {tool} backup --stdin {labels}")
+    sh(node, f"{tool} {forget}")
+    assert {*re.findall(r"([\w-]+)@2001", sh(node, f"{tool} snapshots"))} == {"private", "quorate-record"}
+    sh(node, f"pvesm verify-backup {volid}; pvesm remove mixed")
+
+
+def test_repository_of_version_0_4_restores(node):
+    sample = (ROOT / "tests/vectors/released/366af23/repository.tar.gz").read_bytes()
+    node.write_file("/root/sample", base64.b64encode(sample).decode())
+    sh(node, "mkdir -p /srv/old/locks; base64 -d sample | tar xzmC /srv/old")
+    sh(node, "pvesm add restic old --repository /srv/old --password released-0.4 --password-saved 1")
+    container, _, vm = sorted(backups(node, "old"))
+    sh(node, f"pct restore 995 {container} --storage local; qmrestore {vm} 996 --storage local")
+    reads = "-c 'read -P 0x11 1M 1M' -c 'read -P 0x22 8M 1M' -c 'read -P 0 16M 1M'"
+    sh(node, f"qemu-io -f raw {reads} /var/lib/vz/images/996/*.raw; pvesm remove old")
 
 
 def test_retention_spares_protected_and_foreign_backups_and_the_schedule_frees_space(node):

@@ -99,7 +99,7 @@ def test_files_of_a_container(node, allow_warnings):
     sh(node, f"! pvesm get-file {volid} /data wrong && test ! -e wrong")
     head = download(node, token, volid, "/data")
     assert "broken" in head or " 500 " in head
-    sh(node, "cp pack $(cat damaged)")
+    sh(node, "cp pack $(cat damaged); pvesm maintain repo")
 
 
 def test_files_of_a_vm(node):
@@ -122,7 +122,8 @@ def test_files_of_a_vm(node):
     sh(node, "p=$(ls -S $(find /srv/repo/data -type f -newer tree) | head -1); cp $p pack; echo $p > damaged")
     sh(node, "for at in 1 3 5 7; do echo damage | dd of=$(cat damaged) bs=1M seek=$at conv=notrunc; done")
     assert "unreadable" in sh(node, f"pvesm get-file {volid} /scsi0-part2/data/big wrong", fails=True)
-    sh(node, "test ! -e wrong; cp pack $(cat damaged)")
+    assert "is damaged" in sh(node, "pvesh get /nodes/n1/storage/repo/maintenance --output-format json")
+    sh(node, "test ! -e wrong; cp pack $(cat damaged); pvesm maintain repo")
 
 
 def test_debian_vm_gives_its_files_and_passes_its_restore_test(node):

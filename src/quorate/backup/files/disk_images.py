@@ -19,16 +19,18 @@ from quorate.backup.errors import BackupError
 from quorate.backup.restic.segment_tree import DISKS_DIRECTORY, ROOT
 from quorate.backup.restic.segments import GROUP, SEGMENT, Table
 from quorate.backup.restic.store import StoredBackup
+from quorate.base.durable import write_file
 from quorate.base.process.commands import start
 from quorate.base.process.fork import fork_child
 from quorate.base.waiting import wait_until
 from quorate.fuse import Fopen, Operations, Reply, Request, Session, replies, requests
-from quorate.storage.backends.restic.process import summarize
+from quorate.storage.backends.restic.process import Call, summarize
+from quorate.storage.names import StorageError
 
 MOUNT_TIMEOUT: Final = 300.0
 """Seconds for restic to load the repository's index."""
 FAILURE_FILE: Final = "read-error"
-"""Exists in the helper's directory once a segment could not be read."""
+"""Exists in the helper's directory once a segment could not be read, and has its path in the snapshot."""
 
 
 def attach_images(stored: StoredBackup, tables: Mapping[str, Table], directory: Path) -> list[Path]:
@@ -45,6 +47,20 @@ def attach_images(stored: StoredBackup, tables: Mapping[str, Table], directory: 
     fork_child(serve)
     os.close(session.fileno())  # so that the mount fails, and does not hang, if the child dies
     return [images / key for key in tables]
+
+
+def diagnose_failure(stored: StoredBackup, directory: Path) -> str:
+    """Read the failed segment again to record damage, which ``restic mount`` hides. Return advice."""
+    arguments = ["dump", "--no-lock", stored.backup.snapshot, (directory / FAILURE_FILE).read_text()]
+    try:
+        stored.repository.run(Call(f"read '{stored.name}'", arguments, timeout=MOUNT_TIMEOUT))
+    except StorageError as err:
+        return str(err)
+    return "try again, then 'pvesm verify-backup'"
+
+
+def _segment_path(key: str, index: int) -> str:
+    return f"{key}/{index // GROUP:05}/{index:08}"
 
 
 def _mount_snapshot(stored: StoredBackup, directory: Path) -> Path:
@@ -99,12 +115,13 @@ class _Images(Operations):
                 position += length
         except OSError as err:  # never zeros: those would pass for the file's content
             print(f"unable to read {key} at {position}: {err}", file=sys.stderr, flush=True)
-            self._failure.touch()
+            path = f"/{DISKS_DIRECTORY}/{_segment_path(key, position // SEGMENT)}"
+            write_file(self._failure, path.encode(), mode=0o600, durable=False)
             return errno.EIO
         return b"".join(pieces)
 
     def _read(self, key: str, index: int, offset: int, length: int) -> bytes:
-        with (self._segments / key / f"{index // GROUP:05}" / f"{index:08}").open("rb", buffering=0) as file:
+        with (self._segments / _segment_path(key, index)).open("rb", buffering=0) as file:
             data = os.pread(file.fileno(), length, offset)
         if len(data) != length:
             raise OSError(errno.EIO, "the segment is too short")

@@ -17,7 +17,7 @@ from typing import Final
 
 from quorate.backup.errors import BackupError
 from quorate.backup.files.browser import Parts
-from quorate.backup.files.disk_images import FAILURE_FILE, attach_images
+from quorate.backup.files.disk_images import FAILURE_FILE, attach_images, diagnose_failure
 from quorate.backup.files.guestfs import Appliance
 from quorate.backup.files.vm import IDLE_SECONDS, REPLY_SECONDS, STALL_SECONDS, runtime_directory
 from quorate.backup.files.vm_file_systems import FileSystems
@@ -49,8 +49,10 @@ def main(identity: str, storage: str, name: str) -> None:
         draft.rename(directory / "socket")
         signal.alarm(STALL_SECONDS)
         source: FileSystems | str
+        failure = ""
         try:
-            source = _open(directory, storage, name)
+            repository = Storages(Host(settings=Settings())).repository(storage)
+            source = _open(directory, stored := StoredBackup(repository, repository.find(name)))
         except (QuorateError, OSError) as err:
             source = str(err)
         while True:
@@ -65,18 +67,15 @@ def main(identity: str, storage: str, name: str) -> None:
             with connection, suppress(OSError, ValueError):
                 connection.settimeout(REPLY_SECONDS)
                 reply = _serve(source, connection)
-                if has_failed := (directory / FAILURE_FILE).exists():
-                    reply = {
-                        "error": "a part of the backup is unreadable: try again, then 'pvesm verify-backup'"
-                    }
+                if (directory / FAILURE_FILE).exists():
+                    failure = failure or diagnose_failure(stored, directory)
+                    reply = {"error": f"a part of the backup is unreadable: {failure}"}
                 connection.sendall(json.dumps(reply).encode())
-                if has_failed or isinstance(source, str):  # the next request starts afresh
+                if failure or isinstance(source, str):  # the next request starts afresh
                     return
 
 
-def _open(directory: Path, storage: str, name: str) -> FileSystems:
-    repository = Storages(Host(settings=Settings())).repository(storage)
-    stored = StoredBackup(repository, repository.find(name))
+def _open(directory: Path, stored: StoredBackup) -> FileSystems:
     tables = {key: table for key, table in parse_manifest(stored.meta).tables.items() if key in DRIVES}
     if not tables:
         raise BackupError("the backup contains no disks")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from typing import Final
 
 from quorate.backup.archives.contents import progress_reporter
 from quorate.backup.archives.reading import DamagedArchiveError
@@ -13,10 +11,6 @@ from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restic.vm_restore import StoredVm
 from quorate.backup.vm.config import CONFIG_FILE
 from quorate.storage.backends.restic.process import Call, ResticError
-
-_DAMAGE: Final = re.compile(
-    r"ciphertext verification failed|not found in (repository|index)|[Uu]nknown blob|wrong data"
-)
 
 
 def read_config(stored: StoredBackup) -> bytes:
@@ -39,7 +33,7 @@ def verify(stored: StoredBackup, say: Callable[[str], None], bwlimit: int) -> No
             arguments = ["dump", "--no-cache", f"--limit-download={bwlimit}", stored.backup.snapshot, "/"]
             stored.repository.read(Call(f"read '{stored.name}'", arguments, consume=count))
     except ResticError as err:
-        if _DAMAGE.search(err.messages):
+        if err.is_damage:
             raise DamagedArchiveError(f"'{stored}' is damaged: {err}") from err
         raise
     say("all data OK")

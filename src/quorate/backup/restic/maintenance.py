@@ -12,9 +12,8 @@ from quorate.config.backup.repository import DEFAULT_VERIFY_DAYS, RepositoryStat
 from quorate.storage.backends.restic.catalog import Catalog
 from quorate.storage.backends.restic.process import Call, ResticError, summarize
 from quorate.storage.backends.restic.repository import Repository
-from quorate.storage.backends.restic.setup import read_state, write_state
+from quorate.storage.backends.restic.state import read_state, update_state
 from quorate.storage.names import StorageError
-from quorate.storage.storages import Storages
 from quorate.tasks import Upid, start_worker
 
 DAY: Final = 86400
@@ -64,6 +63,11 @@ class _Maintenance:
                 self._forget(catalog.obsolete)  # first, since that is how damaged backups are removed
                 self._forget(catalog.deletions)
             self._verify(catalog)
+            if self._state().damage:
+                raise BackupError(
+                    "a read has met damage during the verification, so no space is freed:"
+                    f" run 'pvesm maintain {repository.name}' again"
+                )
             if repository.is_append_only:
                 self._say("the repository is append-only: freeing space is left to its server")
             else:
@@ -73,20 +77,27 @@ class _Maintenance:
             raise
         self._update(maintained=self._now, error="")
 
-    def _update(self, **changes: Any) -> None:
-        cfs, name = self._host.cfs, self._repository.name
-        if (state := read_state(cfs, name)).address or name in Storages(self._host).definitions():
-            write_state(
-                cfs, name, replace(state, address=self._repository.connection.address.text, **changes)
-            )
+    def _state(self) -> RepositoryState:
+        return read_state(self._host.cfs, self._repository.name)
 
-    def _run(self, what: str, *arguments: str) -> None:
+    def _update(self, *, since: RepositoryState | None = None, **changes: Any) -> None:
+        """``since``: change nothing if a read has met damage after that state."""
+        address = self._repository.connection.address.text
+
+        def change(state: RepositoryState) -> RepositoryState:
+            if since is not None and state.failed_reads != since.failed_reads:
+                return state
+            return replace(state, address=address, **changes)
+
+        update_state(self._host.cfs, self._repository.name, change)
+
+    def _run(self, what: str, *arguments: str, records_damage: bool = True) -> None:
         def show(data: bytes) -> None:
             for line in filter(str.strip, data.decode("utf-8", "replace").splitlines()):
                 self._say(f"  {line}")
 
         self._say(what)
-        self._repository.run(Call(what, arguments, consume=show))
+        self._repository.run(Call(what, arguments, consume=show, records_damage=records_damage))
 
     def _forget(self, snapshots: Sequence[str]) -> None:
         for first in range(0, len(snapshots), MAX_ARGUMENTS):
@@ -115,33 +126,48 @@ class _Maintenance:
             )
 
     def _verify(self, catalog: Catalog) -> None:
-        state = read_state(self._host.cfs, self._repository.name)
+        state = self._state()
         days = int(str(self._repository.storage.options.get("verify-days", DEFAULT_VERIFY_DAYS)))
         if self._verify_all or state.damage:
-            self._check(subset := _ALL if self._verify_all else state.damaged_subset or _ALL, catalog)
-            self._update(damage="", damage_found=0, damaged=[], damaged_subset="")
-            if subset == _ALL:
-                self._update(verified=self._now, subsets_read=0)
+            self._check(subset := _ALL if self._verify_all else state.damaged_subset or _ALL, catalog, state)
+            progress = {"verified": self._now, "subsets_read": 0} if subset == _ALL else {}
+            self._update(
+                since=state,
+                damage="",
+                damage_found=0,
+                damaged=[],
+                damaged_subset="",
+                failed_reads=0,
+                **progress,
+            )
             return
         started = state.round_started
         for number in due_subsets(state, days, self._now):
             started = self._now if number == 1 else started
-            self._check(f"{number}/{days}", catalog)
+            self._check(f"{number}/{days}", catalog, state)
             verified = started if number == days else state.verified
             self._update(subsets=days, subsets_read=number, round_started=started, verified=verified)
 
-    def _check(self, subset: str, catalog: Catalog) -> None:
+    def _check(self, subset: str, catalog: Catalog, before: RepositoryState) -> None:
         try:
             self._run(
                 f"verify the structure, and part {subset} of the data",
                 "check",
                 f"--read-data-subset={subset}",
+                records_damage=False,
             )
         except ResticError as err:
-            if not _DAMAGE.search(err.messages):
+            if not (_DAMAGE.search(err.messages) or err.is_damage):
                 raise
             reason = summarize(err.messages)
-            self._update(damage=reason, damage_found=self._now, damaged=[], damaged_subset=subset)
+            self._update(
+                since=before,
+                damage=reason,
+                damage_found=self._now,
+                damaged=[],
+                damaged_subset=subset,
+                failed_reads=0,
+            )
             packs = sorted({*_PACK.findall(err.messages)})
             names = [] if "error for tree" in err.messages else self._users_of(packs, catalog)
             self._update(damaged=names if len(names) <= MAX_NAMED else [])
@@ -159,7 +185,11 @@ class _Maintenance:
         for pack in packs if len(packs) <= MAX_PACKS else ():
             try:
                 found = self._repository.run(
-                    Call("find the affected backups", ["find", "--no-lock", "--json", "--pack", pack])
+                    Call(
+                        "find the affected backups",
+                        ["find", "--no-lock", "--json", "--pack", pack],
+                        records_damage=False,
+                    )
                 )
             except ResticError as err:
                 self._say(str(err))

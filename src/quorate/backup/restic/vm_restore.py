@@ -61,6 +61,7 @@ class StoredVm:
             call = ["restore", "--quiet", stored.backup.snapshot, *arguments, *options]
             stored.repository.read(Call(f"read '{stored.name}'", call, server=mount, tick=report))
         for key, index in tree.incomplete():
+            stored.repository.record_damage(f"a read on {host.node} has found a backup incomplete")
             raise DamagedArchiveError(f"'{stored}' is damaged: it lacks segment {index} of {key}")
         report(0)
 

@@ -6,8 +6,8 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, field
-from typing import Final, NamedTuple
+from dataclasses import asdict, field, replace
+from typing import Any, Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
 from quorate.config.backup.status import DIRECTORY
@@ -96,17 +96,31 @@ class RepositoryState:
     damaged_subset: str = ""
     damaged: list[str] = field(default_factory=list)
     """The backups that the damage affects; empty if that is unknown."""
+    failed_reads: int = 0
+    """Reads that have met damage since the last verification. That damage may affect any backup."""
+    extra: dict[str, Any] = field(default_factory=dict)
+    """The keys of later versions."""
+
+    def after_failed_read(self, reason: str, now: int) -> RepositoryState:
+        return replace(
+            self,
+            damage=self.damage or reason,
+            damage_found=self.damage_found or now,
+            damaged_subset="",
+            failed_reads=self.failed_reads + 1,
+        )
 
     def doubt(self, name: str, time: int) -> str | None:
         """Return why a backup may not restore. A new one reuses damaged data until that is repaired."""
         if name in self.damaged:
             return "verification has found it damaged"
-        if self.damage and (not self.damaged or time >= self.damage_found):
+        if self.damage and (self.failed_reads or not self.damaged or time >= self.damage_found):
             return "its repository is damaged"
         return None
 
     def to_bytes(self) -> bytes:
-        return json.dumps({"version": VERSION, **asdict(self)}).encode() + b"\n"
+        extra = (values := asdict(self)).pop("extra")
+        return json.dumps({"version": VERSION, **values, **extra}).encode() + b"\n"
 
 
 def state_path(storage: str) -> str:
@@ -121,7 +135,9 @@ def parse_state(content: bytes) -> RepositoryState:
         return RepositoryState()
     if not isinstance(data, dict) or data.get("version") != VERSION:
         return RepositoryState()
-    defaults = asdict(RepositoryState()).items()
+    defaults = asdict(RepositoryState())
+    del defaults["extra"], data["version"]
     return RepositoryState(
-        **{key: data[key] for key, value in defaults if type(data.get(key)) is type(value)}
+        **{key: data[key] for key, value in defaults.items() if type(data.get(key)) is type(value)},
+        extra={key: value for key, value in data.items() if key not in defaults},
     )

@@ -17,6 +17,7 @@ from typing import Final, Protocol
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
 from quorate.storage.backends.restic.connection import Connection
+from quorate.storage.backends.restic.damage import shows_damage
 from quorate.storage.names import StorageError
 from quorate.storage.stall import StalledError, Watchdog, has_exited, kill_process, process_counters
 
@@ -60,6 +61,10 @@ class ResticError(StorageError):
     def is_full(self) -> bool:
         return _FULL.search(self.messages) is not None
 
+    @property
+    def is_damage(self) -> bool:
+        return shows_damage(self.messages)
+
 
 class Child(Protocol):
     pid: int
@@ -95,6 +100,8 @@ class Call:
     """Called every second; may raise."""
     timeout: float | None = None
     """Seconds in total, for a call that somebody waits for. It also gives up after a few retries."""
+    records_damage: bool = True
+    """False if the caller does that itself."""
 
 
 def execute(connection: Connection, call: Call, hostname: str, launch: Launch | None = None) -> bytes:
@@ -189,6 +196,8 @@ class _Follower:
             raise self._failure(str(err)) from err
 
     def _failure(self, cause: str, status: int | None = None) -> ResticError:
+        if shows_damage(self._messages):
+            cause = f"the repository is damaged: run 'pvesm maintain {self._storage}' to see what is affected"
         text = f"unable to {self._call.what} on storage '{self._storage}': {cause}"
         reason = summarize(self._messages)
         return ResticError(f"{text} ({reason})" if reason else text, self._messages, status)

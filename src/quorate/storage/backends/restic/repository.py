@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Final
 
 from quorate.base.packages import missing_programs, missing_tool_text
+from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.restic import locks
@@ -17,6 +18,7 @@ from quorate.storage.backends.restic.catalog import RECORD_TAG, Backup, Catalog,
 from quorate.storage.backends.restic.connection import Connection
 from quorate.storage.backends.restic.last_contact import record_contact
 from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, Launch, ResticError, execute
+from quorate.storage.backends.restic.state import update_state
 from quorate.storage.names import StorageError, VolumeMissingError
 
 LOCK_TIMEOUT: Final = 60.0
@@ -43,11 +45,11 @@ class Repository:
 
     def run(self, call: Call, jail: tuple[Connection, Launch] | None = None) -> bytes:
         """Run restic, and again while the repository is locked: 0.14 cannot wait by itself."""
-        host, (connection, launch) = self.host, jail or (self.connection, None)
+        host = self.host
         deadline, seen = host.clock.monotonic() + self.lock_timeout, set()
         while True:
             try:
-                return execute(connection, call, locks.new_hostname(host), launch)
+                return self._execute(call, jail)
             except ResticError as err:
                 if (holder := locks.lock_holder(err)) is None:
                     raise
@@ -67,14 +69,34 @@ class Repository:
 
     def read(self, call: Call, jail: tuple[Connection, Launch] | None = None) -> bytes:
         """Run a long read. A lock keeps a prune from moving the data, but is never waited for."""
-        connection, launch = jail or (self.connection, None)
         if self._can_lock:
             try:
-                return execute(connection, call, locks.new_hostname(self.host), launch)
+                return self._execute(call, jail)
             except ResticError as err:
                 if locks.lock_holder(err) is None:
                     raise
         return self.run(replace(call, arguments=["--no-lock", *call.arguments]), jail)
+
+    def record_damage(self, reason: str) -> None:
+        """Stop pruning, and doubt all backups, until the maintenance has read all data."""
+        now = int(self.host.clock.now())
+        try:
+            update_state(self.host.cfs, self.name, lambda state: state.after_failed_read(reason, now))
+        except (CfsError, OSError) as err:  # the read's own error must still reach the user
+            self.say(
+                f"unable to record that storage '{self.name}' is damaged ({err}):"
+                f" once /etc/pve is writable, run 'pvesm maintain {self.name} --verify-all 1'"
+            )
+
+    def _execute(self, call: Call, jail: tuple[Connection, Launch] | None) -> bytes:
+        connection, launch = jail or (self.connection, None)
+        try:
+            return execute(connection, call, locks.new_hostname(self.host), launch)
+        except ResticError as err:
+            if call.records_damage and err.is_damage:
+                # Without restic's messages: they name the guest's files, and auditors see the record
+                self.record_damage(f"a read on {self.host.node} has met corrupt or missing data")
+            raise
 
     @cached_property
     def _can_lock(self) -> bool:

@@ -13,7 +13,7 @@ from typing import Final
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import Cfs
-from quorate.config.backup.repository import Address, RepositoryState, parse_state, state_path
+from quorate.config.backup.repository import Address, RepositoryState, state_path
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.restic.connection import (
@@ -25,6 +25,7 @@ from quorate.storage.backends.restic.connection import (
 )
 from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, ResticError
 from quorate.storage.backends.restic.repository import Repository
+from quorate.storage.backends.restic.state import read_state as read_state, write_state as write_state
 from quorate.storage.names import StorageError
 
 _SCHEMES: Final = {
@@ -37,18 +38,6 @@ _NO_REPOSITORY: Final = ("Is there a repository", "The specified bucket does not
 """restic 0.17 and later keep retrying a missing bucket, although ``init`` creates it."""
 _PENDING: Final = "pending-password"
 """A generated password. It outlives a failed add, which may already have created the repository."""
-
-
-def read_state(cfs: Cfs, storage: str) -> RepositoryState:
-    try:
-        return parse_state(cfs.read(state_path(storage)))
-    except FileNotFoundError:
-        return RepositoryState()
-
-
-def write_state(cfs: Cfs, storage: str, state: RepositoryState) -> None:
-    cfs.make_directory(dirname(state_path(storage)))
-    cfs.write(state_path(storage), state.to_bytes())
 
 
 def check_applicable(address: Address, options: Mapping[str, object]) -> None:

@@ -19,8 +19,9 @@ def _status(ctx: Context, node: str, storage: str) -> dict[str, object]:
     host, caller = Host(settings=ctx.settings, node=ctx.node), Caller.of(ctx)
     state = read_state(host.cfs, Storages(host).repository(storage).name)
     volids = (f"{storage}:backup/{name}" for name in state.damaged)
+    is_unreported = state.damage and (state.failed_reads or not state.error)
     return {
-        "error": state.error,
+        "error": f"the repository is damaged: {state.damage}" if is_unreported else state.error,
         "verified": state.verified,
         "damaged": [each for each in volids if missing_privilege(caller, each, Access.READ) is None],
     }
@@ -45,7 +46,7 @@ OPERATIONS: Final = [
         parameters={"node": NODE, "storage": STORAGE},
         returns=Object(
             properties={
-                "error": String(description="Why the last run failed; empty if it did not."),
+                "error": String(description="Known damage, or why the last run failed; else empty."),
                 "verified": Integer(
                     description="All older data was found intact; 0: none yet.", unit="epoch"
                 ),

@@ -1,0 +1,113 @@
+"""Damage that a read meets is recorded for the repository, until the maintenance finds all data intact."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.backup.errors import BackupError
+from quorate.backup.restic import maintenance
+from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.config.backup.repository import Address, RepositoryState, parse_state
+from quorate.config.storage import Storage
+from quorate.node.host import Host
+from quorate.storage.backends.restic import repository as repositories
+from quorate.storage.backends.restic.process import Call, ResticError
+from quorate.storage.backends.restic.state import read_state, write_state
+
+CORRUPT = "ignoring error for /src/f: ciphertext verification failed\nFatal: There were 2 errors\n"
+RETRY = "Load(<data/04304d7538>, 307250, 0) returned error, retrying after 552.330144ms: "
+FAILED = "Load(<data/04304d7538>, 307250, 0) failed: "
+DAMAGE = [
+    CORRUPT,
+    "Fatal: load <index/4905670f53>: invalid data returned\n",
+    "ignoring error for /: id 76070a01ec9b9496 not found in repository\n",
+    f"{RETRY}open repo/data/04/04304d7538: no such file or directory\n" * 3,
+    f"{RETRY}ReadFull: unexpected EOF\n" * 3,
+    f"{FAILED}<data/04304d7538> does not exist\n",
+    f"{FAILED}file is too short\n",
+    f"{FAILED}unexpected HTTP response (416): partial out of bounds read\n",
+]
+"""Shortened from the output of restic 0.14 and 0.18."""
+NO_DAMAGE = [
+    f"{RETRY}unexpected EOF\n" + f"{RETRY}connect: connection refused\n" * 9,
+    "ignoring error for /a: ciphertext verification failed: no space left on device\n",
+    "ignoring error for /src/f: UtimesNano: no such file or directory\n",
+    "Fatal: wrong password or no key found\n",
+]
+
+
+class World:
+    def __init__(self, host):
+        self.repository = repositories.Repository(host, "repo", Storage("restic"))
+        self.repository.connection = SimpleNamespace(address=Address("/repo"))
+        self.cfs, self.calls, self.during_check = host.cfs, [], lambda: None
+        write_state(self.cfs, "repo", RepositoryState(address="/repo", maintained=int(host.clock.now())))
+
+    def execute(self, _connection, call, *_):
+        self.calls += call.arguments
+        if "dump" in call.arguments:
+            raise ResticError("failed", call.what, 1)
+        if "check" in call.arguments:
+            self.during_check()
+        return b"[]"
+
+    def fail_read(self, messages=CORRUPT):
+        with pytest.raises(ResticError):
+            self.repository.read(Call(messages, ["dump"]))
+
+    def maintain(self, **options):
+        maintenance.start_maintenance(self.repository, "root@pam", **options)
+
+    def doubt(self):
+        return read_state(self.cfs, "repo").doubt("old", 1)
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    (settings := Settings(root=tmp_path)).mountpoint.mkdir(parents=True)
+    monkeypatch.setattr(Cfs, "quorate", lambda _: True)
+    monkeypatch.setattr(Cfs, "mounted", lambda _: True)
+    world = World(Host(settings=settings, node="n1"))
+    monkeypatch.setattr(repositories, "execute", world.execute)
+    monkeypatch.setattr(maintenance, "start_worker", lambda _kind, _id, _user, work, _settings: work(None))
+    return world
+
+
+@pytest.mark.parametrize("messages", DAMAGE + NO_DAMAGE)
+def test_failed_read_is_recorded_only_if_it_shows_damage(world, messages):
+    world.fail_read(messages)
+    assert bool(world.doubt()) == (messages in DAMAGE)
+
+
+def test_failed_read_widens_known_damage_until_all_data_is_verified(world):
+    known = RepositoryState(address="/repo", damage="x", damage_found=9, damaged=["a"], damaged_subset="3/30")
+    write_state(world.cfs, "repo", known)
+    assert not world.doubt()
+    world.fail_read()
+    assert world.doubt()
+    world.maintain()
+    assert {"--read-data-subset=1/1", "prune"} <= {*world.calls}
+    assert not world.doubt()
+
+
+@pytest.mark.parametrize("verify_all", [False, True])
+def test_damage_met_during_a_verification_is_kept_and_stops_the_prune(world, verify_all):
+    world.during_check = world.fail_read
+    with pytest.raises(BackupError, match="has met damage"):
+        world.maintain(verify_all=verify_all)
+    assert world.doubt()
+    assert "prune" not in world.calls
+
+
+def test_read_without_quorum_reports_that_the_damage_is_not_recorded(world, monkeypatch):
+    monkeypatch.setattr(Cfs, "quorate", lambda _: False)
+    world.repository.say = (lines := []).append
+    world.fail_read()
+    assert "pvesm maintain repo --verify-all 1" in lines[0]
+
+
+def test_record_keeps_unknown_keys():
+    state = parse_state(b'{"version": 1, "later": [1]}').after_failed_read("x", 1)
+    assert json.loads(state.to_bytes())["later"] == [1]
