@@ -107,6 +107,21 @@ def test_kernel_that_does_not_run_pauses_without_another_reboot():
     assert world.nodes["n1"].reboots == 1
 
 
+def test_reboot_waits_for_the_dpkg_of_another_program():
+    world = World()
+    world.nodes["n1"].foreign_dpkg_until = 150
+    world.play()
+    assert (world.announced, world.nodes["n1"].reboots) == (["done"], 1)
+
+
+@pytest.mark.parametrize("fault", [("foreign_dpkg_until", 10_000), ("is_half_configured", True)])
+def test_hanging_or_interrupted_dpkg_pauses_before_the_reboot(fault):
+    world = World()
+    setattr(world.nodes["n1"], *fault)
+    assert world.play(control.request_abort).nodes[0].step == Step.REBOOT
+    assert (world.announced, world.nodes["n1"].reboots) == (["paused", "aborted"], 0)
+
+
 MUTANTS = {
     "no last look at the guests": (
         "if running := node.running_guests():",

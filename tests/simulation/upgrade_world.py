@@ -166,6 +166,7 @@ class SimulatedNode:
         self.needs_reboot = self.has_bad_script = False
         self.jobs, self.dpkg_until, self.broken = {}, 0, []
         self.heard = self.isolated_until = self.healthy_at = 0
+        self.foreign_dpkg_until, self.is_half_configured = 0, False
 
     @property
     def has_quorum(self):
@@ -355,6 +356,15 @@ class SimulatedNode:
         self.world.noout -= {NAMES[number] for number in osds}
 
     @call
+    def reboot_blockers(self):
+        return ["apt-get holds dpkg's lock"] * (self.world.time < self.foreign_dpkg_until)
+
+    @call
+    def require_configured_packages(self):
+        if self.is_half_configured:
+            raise ClusterError("grub-pc is half configured")
+
+    @call
     def reboot(self):
         world = self.world
         # No check can exclude what happens in the few calls after it
@@ -365,6 +375,8 @@ class SimulatedNode:
         )
         assert self.name in world.noout, "a reboot without noout"
         assert not self.dpkg_until, "a reboot interrupts dpkg"
+        assert world.time >= self.foreign_dpkg_until, "a reboot interrupts another program's dpkg"
+        assert not self.is_half_configured, "a reboot with a half-configured package"
         self.state, self.until, self.reboots = "stopping", world.time + SHUTDOWN, self.reboots + 1
 
     @call

@@ -181,6 +181,8 @@ class Turn:
         if reason is None or mode == "never":
             return Step.WAIT
         self._empty()
+        self._await(node.reboot_blockers, self._limit)
+        node.require_configured_packages()
         if osds := node.osds_without_noout():
             self._commit(lambda progress: setattr(progress, "noout", sorted({*progress.noout, *osds})))
             node.set_noout(osds)

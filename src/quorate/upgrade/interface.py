@@ -100,8 +100,14 @@ class Node(Cluster, Protocol):
 
     def set_noout(self, osds: Sequence[int]) -> None: ...
 
+    def reboot_blockers(self) -> list[str]:
+        """Return the programs that hold dpkg's lock or a blocking inhibitor."""
+
+    def require_configured_packages(self) -> None:
+        """Raise if any package is only partly installed."""
+
     def reboot(self) -> None:
-        """Return once the shutdown has begun."""
+        """Repeat the two checks above, and return once the shutdown has begun."""
 
     def errors(self) -> dict[str, str]:
         """Return the cluster's health errors and lagging replication jobs, by a stable key."""

@@ -25,7 +25,7 @@ from quorate.node.apt.job import AptJob, is_apt_running
 from quorate.node.apt.parsers import parse_kept_files
 from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
-from quorate.upgrade import package_files, readiness
+from quorate.upgrade import package_files, readiness, reboot_guard
 from quorate.upgrade.gate import Gate
 from quorate.upgrade.report import describe_run, run_lines
 
@@ -170,10 +170,17 @@ class LocalNode:
     def clear_noout(self, osds: Sequence[int]) -> None:
         readiness.change_noout(self._host, osds, is_set=False)
 
+    def reboot_blockers(self) -> list[str]:
+        return reboot_guard.reboot_blockers(self._host)
+
+    def require_configured_packages(self) -> None:
+        reboot_guard.require_configured_packages(self._host)
+
     def reboot(self) -> None:
-        self._host.run(["systemctl", "reboot", "--no-block"])
-        if not wait_until(self.is_shutting_down, SHUTDOWN_SECONDS, 0.1):  # logind may delay it
-            raise ClusterError("the reboot has not begun: see 'systemd-inhibit --list'")
+        with reboot_guard.safe_to_reboot(self._host):
+            self._host.run(["systemctl", "reboot", "--no-block"])
+            if not wait_until(self.is_shutting_down, SHUTDOWN_SECONDS, 0.1):  # logind may delay it
+                raise ClusterError("the reboot has not begun: see 'systemd-inhibit --list'")
 
     def errors(self) -> dict[str, str]:
         return self._gate.problems()

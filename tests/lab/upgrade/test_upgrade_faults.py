@@ -141,6 +141,30 @@ def test_error_that_health_had_not_found_before_the_start_does_not_pause_the_run
         sh(n3, "systemctl start pveproxy")
 
 
+def test_reboot_waits_for_inhibitors_and_a_foreign_dpkg_and_needs_a_clean_audit(lab):
+    n1, n2, _ = lab.nodes
+
+    def wait_activity(text):
+        wait_for(lambda: text in str(read_run(n2)), timeout=300, period=3, what=text)
+
+    lab.updates.release(ASKS_FOR_REBOOT)
+    lab.updates.publish("slow", "1", {"DEBIAN/postinst": f"#!/bin/sh\n{HOLD}; test ! -e /run/fail\n"})
+    before = boot_ids([n1])
+    for what, mode in (("shutdown", "block"), ("shutdown", "delay"), ("sleep", "block")):
+        inhibit = f"systemd-inhibit --what {what} --mode {mode} --why {what}-{mode} sleep 900"
+        sh(n1, f"systemd-run --collect --unit {what}-{mode} {inhibit}")
+    sh(n1, "pvecm upgrade start --nodes n1")
+    wait_activity("inhibits the shutdown: shutdown-block")
+    sh(n1, "touch /run/hold /run/fail; systemd-run sh -c 'apt-get install --yes slow || true'")
+    wait_activity("dpkg (PID")
+    sh(n1, "systemctl stop shutdown-block; rm /run/hold")
+    assert "half configured" in wait_run([n2], "paused", n1="reboot")["cause"]
+    assert boot_ids([n1]) == before
+    sh(n1, "rm /run/fail; dpkg --configure -a; pvecm upgrade resume")
+    wait_run([n2])
+    assert boot_ids([n1]) != before
+
+
 def test_node_that_does_not_come_back_pauses_the_run_and_can_be_given_up(lab):
     n1, n2, n3 = lab.nodes
     lab.updates.release(ASKS_FOR_REBOOT)
