@@ -122,6 +122,15 @@ def test_hanging_or_interrupted_dpkg_pauses_before_the_reboot(fault):
     assert (world.announced, world.nodes["n1"].reboots) == (["paused", "aborted"], 0)
 
 
+@pytest.mark.parametrize(("removal", "state"), [("libold1", State.DONE), ("lvm2", State.ABORTED)])
+def test_removal_that_appears_with_a_later_refresh_needs_acceptance(removal, state):
+    world = World(allow_remove=["libold1"])
+    node = world.nodes["n1"]
+    node.download = lambda _: node.removals.append(removal)
+    assert world.play(control.request_abort).state == state
+    assert (node.package is None) == (state == State.DONE)
+
+
 MUTANTS = {
     "no last look at the guests": (
         "if running := node.running_guests():",

@@ -167,6 +167,7 @@ class SimulatedNode:
         self.jobs, self.dpkg_until, self.broken = {}, 0, []
         self.heard = self.isolated_until = self.healthy_at = 0
         self.foreign_dpkg_until, self.is_half_configured = 0, False
+        self.removals = []
 
     @property
     def has_quorum(self):
@@ -267,7 +268,7 @@ class SimulatedNode:
 
     @call
     def changes(self, run):
-        return Changes([Upgrade(self.package, "1", "2")] if self.package else [])
+        return Changes([Upgrade(self.package, "1", "2")], self.removals) if self.package else Changes()
 
     @call
     def install_blockers(self, run, changes):

@@ -30,6 +30,7 @@ def plan(host: Host, nodes: Sequence[str], options: Options, files: Sequence[Pat
     parameters = {
         **({"nodes": ",".join(nodes)} if nodes else {}),
         **({"package": ",".join(map(str, files))} if files else {}),
+        **({"allow-remove": ",".join(options.allow_remove)} if options.allow_remove else {}),
         "reboot": options.reboot,
         "unmovable": options.unmovable,
         "with-local-disks": options.with_local_disks,
@@ -84,7 +85,7 @@ def status(host: Host) -> dict[str, Any]:
     }
 
 
-def install_here(host: Host, silence_limit: float) -> None:
+def install_here(host: Host, silence_limit: float, allow_remove: Sequence[str] = ()) -> None:
     """Install this node's updates, without a drain or reboot. Call it inside a task. Also raises OSError."""
     store.require_idle(host.cfs)
     installer = Installer(host)
@@ -95,14 +96,16 @@ def install_here(host: Host, silence_limit: float) -> None:
     objections = readiness.stop_objections(host, host.node) if changes.restarts_corosync else []
     if blockers := [
         *installer.blockers(changes),
+        *changes.removal_blockers(allow_remove),
         *(f"Corosync would restart: {text}" for text in objections),
     ]:
         raise ClusterError("; ".join(blockers))
     installer.download(silence_limit)
-    if refusals := installer.changes().refusals():  # the download may have refreshed the lists
+    changes = installer.changes()  # the download may have refreshed the lists
+    if refusals := changes.refusals() + changes.removal_blockers(allow_remove):
         raise ClusterError("; ".join(refusals))
     job = AptJob(host, "install")
-    installer.start(job)
+    installer.start(job, allow_remove)
     job.follow(silence_limit)
     for path in installer.verify(job):
         host.out.line(f"kept the changed configuration file {path}")

@@ -241,7 +241,8 @@ class Turn:
 
     def _accepted_changes(self) -> Changes:
         changes = self._node.changes(self._run)
-        if refusals := changes.refusals():
+        remedy = "remove it by hand, or abort the update and start it with"
+        if refusals := changes.refusals() + changes.removal_blockers(self._run.options.allow_remove, remedy):
             raise ClusterError("; ".join(refusals))
         return changes
 

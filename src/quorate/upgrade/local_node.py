@@ -113,7 +113,7 @@ class LocalNode:
         return AptJob(self._host, attempt).exists()
 
     def start_install(self, run: Run, attempt: str) -> None:
-        self._installer(run).start(AptJob(self._host, attempt))
+        self._installer(run).start(AptJob(self._host, attempt), run.options.allow_remove)
 
     def is_installing(self) -> bool:
         return is_apt_running(self._host)

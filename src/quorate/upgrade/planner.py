@@ -25,6 +25,10 @@ MAX_BLOCKERS: Final = 10
 MANUAL: Final = (
     "it runs Proxmox VE or an older quorate: move its guests away, run 'apt-get dist-upgrade' and reboot it"
 )
+UNGUARDED: Final = (
+    "WARNING: its quorate 0.4 may kill guests that are slow to shut down, remove packages that this plan"
+    " does not show, and reboot under a running dpkg: upgrade quorate there first"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +42,7 @@ class NodePlan:
     moves: Sequence[Move] = ()
     blockers: Sequence[str] = ()
     warnings: Sequence[str] = ()
+    has_guards: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +93,7 @@ class Plan:
         parts.append(f"reboot ({each.reboot})" if each.reboot else "no reboot expected")
         if each.drain and not each.reboot:
             parts.append(f"drained, because {each.drain}")
-        return ", ".join(parts)
+        return ", ".join(parts) + ("" if each.has_guards else f". {UNGUARDED}")
 
     def _guests(self, each: NodePlan) -> list[str]:
         """The interrupted guests come first."""
@@ -147,6 +152,7 @@ def plan_nodes(
             continue
         moves: Sequence[Move] = ()
         blockers = [*survey.blockers, *(stop_objections(node) if may_leave_cluster(options, changes) else ())]
+        blockers += changes.removal_blockers(options.allow_remove)
         if drain or options.reboot != "never":
             updated = [each.node for each in plans if each.left_out != MANUAL]
             moves = facts.plan(
@@ -162,6 +168,7 @@ def plan_nodes(
                 moves=moves,
                 blockers=blockers,
                 warnings=facts.exposed(node, moves) if drain or options.reboot != "never" else (),
+                has_guards=survey.has_guards,
             )
         )
     return plans

@@ -34,6 +34,8 @@ class Survey:
     pending_reboot: str = ""
     running: list[int] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
+    has_guards: bool = False
+    """False from 0.4, whose turn may kill guests, remove unplanned packages and interrupt dpkg."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     @property
@@ -55,6 +57,7 @@ def survey_node(host: Host, packages: Sequence[str]) -> bytes:
         pending_reboot=reboot_reason(host.settings) or "",
         running=sorted(running_guests(host)),
         blockers=[] if changes.is_empty else installer.blockers(changes),
+        has_guards=True,
     )
     return dump_object(survey)
 

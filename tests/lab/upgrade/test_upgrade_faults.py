@@ -21,6 +21,13 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 HOLD = "touch /run/entered; while [ -e /run/hold ]; do sleep 1; done"
 LOCK = "import fcntl, time; f = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(f, 2); time.sleep(900)"
+UNCHECKED_INSTALL = """
+from quorate.node.apt.installer import AptJob, Host, Installer
+job = AptJob(Host(), "test")
+Installer(Host()).start(job, ["tool++"])
+job.follow(300)
+"""
+"""As if the lists had been refreshed after the last check."""
 
 
 @pytest.fixture(scope="module")
@@ -163,6 +170,25 @@ def test_reboot_waits_for_inhibitors_and_a_foreign_dpkg_and_needs_a_clean_audit(
     sh(n1, "rm /run/fail; dpkg --configure -a; pvecm upgrade resume")
     wait_run([n2])
     assert boot_ids([n1]) != before
+
+
+def test_package_is_only_removed_if_it_was_accepted_by_name(lab):
+    n1 = lab.nodes[0]
+    for name in ("tool", "tool++"):
+        lab.updates.publish(name, "1", Priority="optional")
+    version = lab.updates.release(Breaks="tool, tool++", Priority="required", Protected="yes")
+    sh(n1, "dpkg -i /mnt/updates/tool*.deb")
+    start = "pvecm upgrade start --nodes n1 --wait"
+    assert "APT would remove tool, tool++:" in sh(n1, "pvecm upgrade plan --nodes n1", fails=True)
+    assert "APT would remove tool:" in sh(n1, f"{start} --allow-remove tool++", fails=True)
+    assert "APT would remove tool++:" in sh(
+        n1, "pvesh create /nodes/n1/apt/upgrade --allow-remove tool || true"
+    )
+    n1.write_file("/root/install.py", UNCHECKED_INSTALL)
+    assert "E: APT would now also remove tool," in sh(n1, "/opt/quorate/.venv/bin/python install.py")
+    assert versions([n1], "tool") == versions([n1], "tool++") == ["1"]
+    sh(n1, f"{start} --allow-remove tool,tool++")
+    assert versions([n1]) == [version]
 
 
 def test_node_that_does_not_come_back_pauses_the_run_and_can_be_given_up(lab):

@@ -10,13 +10,15 @@ from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.config.maintenance.drain import Drain, Phase, parse_drain
 from quorate.config.maintenance.fields import dump_object
-from quorate.config.maintenance.upgrade import parse_run
+from quorate.config.maintenance.upgrade import Options, parse_run
 from quorate.doctor.checks import updates
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.apt.changes import Changes
 from quorate.node.apt.parsers import parse_errors, parse_kept_files, parse_security_updates
 from quorate.node.boot import reboot_reason
 from quorate.node.host import Host
+from quorate.upgrade.planner import Plan, plan_nodes
+from quorate.upgrade.survey import Survey
 
 SIMULATION = """\
 Remv quorate [0.4.0]
@@ -79,6 +81,14 @@ def test_simulation_shows_refusals_reboot_drain_and_security_updates():
     assert changes.restarts_corosync  # an interrupted installation has left it unconfigured
     assert parse_security_updates(SIMULATION) == ["libssl3", "linux-image-6.1.0-28-amd64"]
     assert not Changes.parse("Inst base-files [12.4+deb12u5] (12.4+deb12u9 Debian [amd64])").refusals()
+
+
+def test_plan_blocks_unaccepted_removals_also_on_an_older_node_and_warns_of_that_node():
+    options = Options(reboot="never", allow_remove=["ceph-mgr"])
+    surveys = {"n1": Survey(removals=["ceph-mgr"], has_guards=True), "n2": Survey(removals=["lvm2"])}
+    plan = Plan(options, plan_nodes(None, surveys, options, lambda _: []))
+    assert plan.blockers == ["n2: APT would remove lvm2: to accept that, pass --allow-remove ceph-mgr,lvm2"]
+    assert [line[:2] for line in plan.lines() if "WARNING" in line] == ["n2"]
 
 
 def test_log_gives_the_errors_and_kept_files():

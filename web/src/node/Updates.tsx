@@ -14,6 +14,7 @@ import { FormDialog } from "../shared/FormDialog";
 import { Section } from "../shared/Section";
 import { useFocusBack } from "../shared/useFocusBack";
 import { useSubmit } from "../shared/useSubmit";
+import { removalOptions, RemovalsField } from "./Removals";
 
 type Update = ResultOf<"GET", "/nodes/{node}/apt/update">[number];
 
@@ -24,6 +25,7 @@ export default function Updates({ node }: { node: string }): ReactElement {
   const refresh = useSubmit();
   const [shown, setShown] = useState<Update>();
   const [isInstalling, setInstalling] = useState(false);
+  const [removals, setRemovals] = useState("");
   const mayInstall = useRights().on(`/nodes/${node}`, "Sys.PowerMgmt");
   const count = updates.data?.length ?? 0;
   const refreshLists = async (): Promise<void> => tasks.notify(await change("POST", "/nodes/{node}/apt/update", { node }), { onSuccess: updates.reload });
@@ -66,14 +68,14 @@ export default function Updates({ node }: { node: string }): ReactElement {
           description="Its guests keep running there, and it is not rebooted. Changed configuration files are kept."
           submitLabel="Install"
           onSubmit={async () => {
-            const upid = await change("POST", "/nodes/{node}/apt/upgrade", { node });
+            const upid = await change("POST", "/nodes/{node}/apt/upgrade", { node, ...removalOptions(removals) });
             tasks.notify(upid, { onSuccess: updates.reload });
             tasks.open(upid);
             return undefined;
           }}
           onClose={() => setInstalling(false)}
         >
-          {() => null}
+          {() => <RemovalsField value={removals} onChange={setRemovals} />}
         </FormDialog>
       )}
       {shown && <Changelog node={node} update={shown} onClose={() => setShown(undefined)} />}

@@ -6,6 +6,7 @@ import { change } from "../api/client";
 import type { ResultOf } from "../api/operations";
 import { useTasks } from "../app/tasksContext";
 import { DEFAULT_MOVES, MoveFields, type MoveOptions } from "../node/Drain";
+import { removalOptions, RemovalsField } from "../node/Removals";
 import { ChoiceField, ManyField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 
@@ -18,6 +19,7 @@ export function PlanDialog({ members, last, onClose }: { members: readonly strin
   const [nodes, setNodes] = useState<ReadonlySet<string>>(new Set(last?.nodes?.split(",") ?? members));
   const [reboot, setReboot] = useState(last?.reboot ?? "auto");
   const [moves, setMoves] = useState<MoveOptions>({ unmovable: last?.unmovable ?? DEFAULT_MOVES.unmovable, "with-local-disks": Boolean(last?.["with-local-disks"]) });
+  const [removals, setRemovals] = useState(last?.["allow-remove"] ?? "");
   return (
     <FormDialog
       title="Plan an update"
@@ -25,7 +27,7 @@ export function PlanDialog({ members, last, onClose }: { members: readonly strin
       submitLabel="Plan"
       canSubmit={nodes.size > 0}
       onSubmit={async () => {
-        const options = { ...moves, reboot, nodes: members.filter((node) => nodes.has(node)).join(",") };
+        const options = { ...moves, ...removalOptions(removals), reboot, nodes: members.filter((node) => nodes.has(node)).join(",") };
         tasks.notify(await change("POST", "/cluster/upgrade/plan", options));
         return undefined;
       }}
@@ -36,6 +38,7 @@ export function PlanDialog({ members, last, onClose }: { members: readonly strin
           <ManyField label="Nodes" choices={members} value={nodes} onChange={setNodes} />
           <ChoiceField label="Reboot" choices={REBOOTS} value={reboot} onChange={setReboot} />
           <MoveFields value={moves} onChange={setMoves} />
+          <RemovalsField value={removals} onChange={setRemovals} />
         </>
       )}
     </FormDialog>

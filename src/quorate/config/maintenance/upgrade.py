@@ -55,6 +55,8 @@ class Options:
     """The limit of each wait."""
     packages: list[str] = field(default_factory=list)
     """The SHA-256 of each package file that was copied to the nodes."""
+    allow_remove: list[str] = field(default_factory=list)
+    """The packages whose removal the administrator has accepted."""
     extra: dict[str, Any] = field(default_factory=dict)
 
 

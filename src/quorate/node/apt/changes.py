@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from quorate.base.dataclass import dataclass
@@ -46,6 +46,12 @@ class Changes:
     @property
     def restarts_corosync(self) -> bool:
         return "corosync" in self.names
+
+    def removal_blockers(self, allowed: Collection[str], remedy: str = "pass") -> list[str]:
+        """Return a blocker for the removals that are not ``allowed``, apart from those in `refusals`."""
+        names = [name for name in self.removals if name not in allowed and not _ESSENTIAL.fullmatch(name)]
+        option = f"--allow-remove {','.join(sorted({*allowed, *names}))}"
+        return [f"APT would remove {', '.join(names)}: to accept that, {remedy} {option}"] if names else []
 
     def refusals(self) -> list[str]:
         """Return why these changes are no routine update."""

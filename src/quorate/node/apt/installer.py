@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,11 @@ KERNEL_SPACE: Final = 100 * MIB
 """In /boot, for an image and its initrd."""
 _KEEP_FILES: Final = ("--force-confdef", "--force-confold")
 _REFRESH: Final = ("apt-get", "update", "--error-on=any", "-q")
+_CHECK_REMOVALS: Final = (
+    'NF == 5 && $5 == "**REMOVE**" && !index(allowed, "," $1 ",")'
+    ' { print "E: APT would now also remove " $1 ", which was not accepted"; failed = 1 } END { exit failed }'
+)
+"""An awk program for version 2 of ``DPkg::Pre-Install-Pkgs``; see apt.conf(5)."""
 
 
 class Installer:
@@ -70,9 +76,14 @@ class Installer:
             if failure := self._run_job(self._apt("--download-only"), silence_limit):
                 raise ClusterError(f"unable to download the packages: {failure}")
 
-    def start(self, job: AptJob) -> None:
-        """Begin the installation. It first completes one that a crash has interrupted."""
-        job.start([["dpkg", *_KEEP_FILES, "--configure", "--pending"], self._apt()])
+    def start(self, job: AptJob, allow_remove: Collection[str] = ()) -> None:
+        """Begin the installation. It first completes one that a crash has interrupted.
+
+        The lists can be refreshed after any check, so APT itself fails rather than remove other packages.
+        """
+        hook = shlex.join(["awk", "-v", f"allowed=,{','.join(allow_remove)},", _CHECK_REMOVALS])
+        apt = self._apt(f"-oDPkg::Pre-Install-Pkgs::={hook}", "-oDPkg::Tools::Options::awk::Version=2")
+        job.start([["dpkg", *_KEEP_FILES, "--configure", "--pending"], apt])
 
     def verify(self, job: AptJob) -> list[str]:
         """Check the result of a job that has ended; return the changed configuration files that it kept."""

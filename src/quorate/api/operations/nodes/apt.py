@@ -62,11 +62,14 @@ def _refresh(ctx: Context, node: str, notify: bool = False, quiet: bool = False)
     return str(start_worker("aptupdate", "", ctx.user, work, ctx.settings))
 
 
-def _install(ctx: Context, node: str) -> str:
+def _install(ctx: Context, node: str, allow_remove: str = "") -> str:
     from quorate.upgrade.commands import install_here
 
     host, limit = Host(settings=ctx.settings, node=ctx.node), 60.0 * DEFAULT_MINUTES
-    return str(start_worker("aptupgrade", "", ctx.user, lambda _: install_here(host, limit), ctx.settings))
+    names = [name for name in allow_remove.split(",") if name]
+    return str(
+        start_worker("aptupgrade", "", ctx.user, lambda _: install_here(host, limit, names), ctx.settings)
+    )
 
 
 def _notify(ctx: Context, updates: list[Package]) -> None:
@@ -244,6 +247,14 @@ def _operation(
     )
 
 
+ALLOW_REMOVE: Final = String(
+    description="The packages that APT may remove, separated by commas. Any other removal blocks.",
+    pattern="[a-z0-9][a-z0-9+.-]+(,[a-z0-9][a-z0-9+.-]+)*",
+    typetext="<package>",
+    max_length=4096,
+    optional=True,
+)
+
 OPERATIONS: Final = [
     _operation(
         "GET",
@@ -272,6 +283,7 @@ OPERATIONS: Final = [
             _install,
             "Sys.Modify",
             String(description="Identifier of the task."),
+            **{"allow-remove": ALLOW_REMOVE},
         ),
         permission=Check("/nodes/{node}", ("Sys.Modify", "Sys.PowerMgmt"), every=True),
     ),

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.api.operations.cluster.config import host_of
+from quorate.api.operations.nodes.apt import ALLOW_REMOVE
 from quorate.api.operations.nodes.drain import MOVE_OPTIONS, PLANNED_WORK
 from quorate.config.maintenance.upgrade import DEFAULT_MINUTES, Options, Run, Step
 from quorate.schema import (
@@ -34,6 +35,7 @@ def _plan_or_start(
     nodes: Sequence[str] = (),
     package: str = "",
     timeout: int = DEFAULT_MINUTES,
+    allow_remove: str = "",
     **options: Any,
 ) -> str:
     from quorate.upgrade import commands, store
@@ -43,7 +45,8 @@ def _plan_or_start(
         raise ApiError(400, VERIFICATION_FAILED, {"package": "expected absolute paths"})
     store.require_idle(host.cfs)
     command = partial(commands.start, host, ctx.user) if is_start else partial(commands.plan, host)
-    work = partial(command, nodes, Options(minutes=timeout, **options), files)
+    removable = [name for name in allow_remove.split(",") if name]
+    work = partial(command, nodes, Options(minutes=timeout, allow_remove=removable, **options), files)
     return str(start_worker(PLAN_TASK, "", ctx.user, lambda _: work(), ctx.settings))
 
 
@@ -94,6 +97,7 @@ _OPTIONS: Final[Parameters] = {
         optional=True,
         root_only=True,
     ),
+    "allow-remove": ALLOW_REMOVE,
     "timeout": Integer(
         description="Minutes after which a wait, such as that for a reboot, pauses the update.",
         minimum=1,
