@@ -11,6 +11,8 @@ from quorate.cfs.state import VERSION_KEY
 
 PRODUCT_FIELD: Final = "quorate"
 """Of the published version: quorate's own. The other fields imitate Proxmox VE's."""
+SPARES_FIELD: Final = "quorate-spares-containers"
+"""Published by the nodes whose migrations kill no container during a drain: those after 0.4."""
 NO_LIVE_MIGRATION: Final = "a running VM cannot move between quorate and Proxmox VE"
 _BUILDS_WITHOUT_FIELD: Final = ("fe753b2355636412", "ad99ab19ad8f989a", "70dd5065c786e69a")
 """The ``repoid`` of 0.1.0, 0.3.0 and 0.4.0."""
@@ -26,6 +28,14 @@ def proxmox_nodes(cfs: Cfs) -> set[str]:
         return {node for node, value in cfs.status_of_all(VERSION_KEY).items() if _is_proxmox(value)}
     except CfsError:
         return set()
+
+
+def spares_containers(cfs: Cfs, node: str) -> bool:
+    """Return whether the node is known to publish `SPARES_FIELD`. Raises CfsError."""
+    try:
+        return SPARES_FIELD in json.loads((cfs.status_get(VERSION_KEY, node) or b"").rstrip(b"\0"))
+    except (ValueError, TypeError):
+        return False
 
 
 @lru_cache(maxsize=64)

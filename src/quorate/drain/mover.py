@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from quorate.base.errors import ClusterError
+from quorate.base.process.commands import CommandError
 from quorate.base.waiting import wait_until
 from quorate.cfs.guest_locks import guests_locked_by
+from quorate.cluster.remote import Remote, keep_alive
 from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resource_id
 from quorate.config.availability.ha_commands import command_lines
 from quorate.config.availability.ha_state import MOVING, ManagerStatus
-from quorate.guests.core.local import managed_guests
-from quorate.guests.core.startup import LocalGuest, stop_limit
+from quorate.guests.core.local import local_guests, managed_guests
+from quorate.guests.core.startup import MAX_SECONDS, LocalGuest, stop_limit
+from quorate.guests.migration.shutdown_policy import NOT_KILLED
 from quorate.guests.workflows.cluster_actions import Action, act_on_guest, run_action
 from quorate.ha.requests import maintenance_line, move_line
 from quorate.ha.store import HaStore
@@ -33,6 +37,8 @@ class Mover:
 
     def __init__(self, host: Host, is_cancelled: Callable[[], bool]) -> None:
         self._host, self._store, self._is_cancelled = host, HaStore(host), is_cancelled
+        self._spared: dict[str, str] = {}
+        """By SID: HA's error for each container that did not shut down for the current moves."""
 
     def uses_ha(self) -> bool:
         """Return whether a master would carry out a request for maintenance."""
@@ -78,6 +84,7 @@ class Mover:
     def migrate(self, targets: Mapping[int, str], *, begin_maintenance: bool = False) -> dict[int, str]:
         """Migrate the guests, and return the error of each that is not on its target afterwards."""
         host, guests = self._host, self._host.cfs.guests_fresh()
+        self._spared.clear()
         managed = managed_guests(host.cfs) & targets.keys() & guests.keys()
         sids = {vmid: resource_id(guests[vmid].kind, vmid) for vmid in sorted(managed)}
         lines = [move_line("migrate", sid, targets[vmid]) for vmid, sid in sids.items()]
@@ -96,7 +103,9 @@ class Mover:
             self._await_ha("move its guests", lambda status: self._is_settled(status, sids.values()))
         if begin_maintenance:
             self._await_ha("begin the maintenance", lambda s: s.node_status.get(host.node) == "maintenance")
-        errors |= {vmid: self._ha_error(sid, targets[vmid]) for vmid, sid in sids.items()}
+        errors |= {
+            vmid: self._spared.get(sid) or self._ha_error(sid, targets[vmid]) for vmid, sid in sids.items()
+        }
         owners = host.cfs.guests_fresh()
         return {
             vmid: errors.get(vmid) or f"it is on {owners[vmid].node}"
@@ -105,11 +114,61 @@ class Mover:
         }
 
     def shut_down(self, vmids: Collection[int]) -> None:
-        """Shut guests of this node down in their order. One that ignores the request keeps running."""
+        """Shut guests of this node down in their order. One that ignores the request keeps running.
+
+        HA would kill it, so call `ignore_in_ha` first.
+        """
         self._power(Action.SHUTDOWN, vmids, lambda guest: {"timeout": stop_limit(guest, SHUTDOWN_SECONDS)})
 
     def start(self, vmids: Collection[int]) -> None:
         self._power(Action.START, vmids, lambda _: {})
+
+    def ignore_in_ha(self, vmids: Collection[int]) -> None:
+        """Return once HA neither restarts nor moves these guests."""
+        if sids := self.change_ha_state(vmids, "started", "ignored"):
+            self._await_ha("release its guests", lambda status: not sids & status.service_status.keys())
+
+    def change_ha_state(self, vmids: Collection[int], old: str, new: str) -> set[str]:
+        """Change the requested state of the guests that still have the ``old`` one; return their SIDs."""
+        if not vmids:
+            return set()
+        guests = self._host.cfs.guests_fresh()
+        sids = {resource_id(guests[vmid].kind, vmid) for vmid in vmids if vmid in guests}
+        with self._store.locked():
+            sids &= {sid for sid, each in self._store.config().resources.items() if each.state == old}
+            for sid in sorted(sids):
+                self._store.set_state(sid, new)
+        return sids
+
+    def is_container_running(self, node: str, vmid: int) -> bool:
+        return self._pct(node, "status", vmid, timeout=HA_SECONDS).split()[-1:] != ["stopped"]
+
+    def fetch_container(self, node: str, vmid: int) -> None:
+        """Shut a container down without force and move it here, with commands that every version has."""
+        host = self._host
+        for guest in local_guests(host.cfs, node, host.out.warning):
+            if guest.vmid == vmid and self.is_container_running(node, vmid):
+                self._pct(node, "shutdown", vmid, "--timeout", str(stop_limit(guest, SHUTDOWN_SECONDS)))
+        try:
+            self._pct(node, "migrate", vmid, host.node)
+        except ClusterError as err:
+            host.out.warning(f"guest {vmid} did not move, and is started again: {err}")
+            self.start_container(node, vmid)
+            raise
+
+    def start_container(self, node: str, vmid: int) -> None:
+        if not self.is_container_running(node, vmid):
+            self._pct(node, "start", vmid)
+
+    def _pct(self, node: str, verb: str, vmid: int, *arguments: str, timeout: float = MAX_SECONDS) -> str:
+        """The guest's own task has the time limits, and SSH notices a dead node."""
+        remote = Remote(self._host, node, options=keep_alive(15, 3))
+        command = shlex.join(["pct", verb, str(vmid), *arguments])
+        try:
+            return remote.run(command, timeout=timeout).stdout
+        except CommandError as err:
+            reason = " ".join(err.stderr.split()) or err.reason
+            raise ClusterError(f"'{command}' failed on {node}: {reason}") from err
 
     def _power(
         self, action: Action, vmids: Collection[int], options: Callable[[LocalGuest], Mapping[str, object]]
@@ -127,10 +186,14 @@ class Mover:
         )
 
     def _is_settled(self, status: ManagerStatus, sids: Collection[str]) -> bool:
+        """HA's retries for spared containers do not count: those of several could overlap for ever."""
+        for sid, each in status.service_status.items():
+            if each.state not in MOVING and each.cmd is None and NOT_KILLED in (each.reason or ""):
+                self._spared[sid] = each.reason or ""
         return not any(
             each.state in MOVING or each.cmd is not None
             for sid, each in status.service_status.items()
-            if sid in sids or self._host.node in (each.node, each.target)
+            if sid not in self._spared and (sid in sids or self._host.node in (each.node, each.target))
         )
 
     def _ha_error(self, sid: str, target: str) -> str:

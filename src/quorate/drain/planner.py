@@ -12,7 +12,7 @@ from quorate.ha.engine.placement.rules import FALLBACK_PRIORITY, Constraints
 MAX_CAUSES: Final = 3
 MAX_NAMES: Final = 4
 """Limits of the reason why a guest cannot move."""
-_MIGRATES_LIVE: Final = {"qemu": True, "lxc": False}
+MIGRATES_LIVE: Final = {"qemu": True, "lxc": False}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +33,7 @@ class Resident:
     @property
     def is_live(self) -> bool:
         """Whether it keeps running during its migration."""
-        return self.is_running and _MIGRATES_LIVE[self.kind]
+        return self.is_running and MIGRATES_LIVE[self.kind]
 
 
 @dataclass(frozen=True, slots=True)

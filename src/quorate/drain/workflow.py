@@ -11,12 +11,15 @@ from quorate.base.errors import ClusterError
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.waiting import wait_until
 from quorate.cfs.maintenance import read_drain, write_drain
+from quorate.cfs.peers import spares_containers
 from quorate.config.maintenance.drain import Drain, Phase
 from quorate.config.maintenance.upgrade import DEFAULT_MINUTES
 from quorate.drain.facts import ClusterFacts, running_guests
 from quorate.drain.mover import HA_SECONDS, POLL_SECONDS, SHUTDOWN_SECONDS, Mover
-from quorate.drain.planner import Move, Resident
+from quorate.drain.planner import MIGRATES_LIVE, Move, Resident
 from quorate.guests.core.local import managed_guests
+from quorate.guests.core.replicas.marks import Mark, mark_change
+from quorate.guests.migration.shutdown_policy import NOT_KILLED
 from quorate.guests.workflows.registry import load_guest
 from quorate.ha.requests import maintenance_line
 from quorate.ha.store import HaStore
@@ -108,6 +111,7 @@ def drain(host: Host, options: DrainOptions) -> str:
         earlier = read_drain(host.cfs, host.node) or Drain()
         halted = {*earlier.guests} & _local_guests(host) - running_guests(host) - {*earlier.stopped}
         mover, failed, errors = Mover(host, options.is_cancelled), dict[int, str](), dict[int, str]()
+        _return_to_ha(host, mover, earlier, earlier.ignored)
         for _ in range(ATTEMPTS):
             moving = _local_guests(host) if options.with_stopped else running_guests(host)
             for vmid in mover.await_backups(moving, options.backup_timeout):
@@ -122,7 +126,7 @@ def drain(host: Host, options: DrainOptions) -> str:
             errors = mover.migrate(targets, begin_maintenance=mover.uses_ha() and not mover.in_maintenance())
             local = _local_guests(host)
             errors = {vmid: error for vmid, error in errors.items() if vmid in local}
-            if not errors or options.is_cancelled():
+            if not _may_retry(errors) or options.is_cancelled():
                 break
             failed = {vmid: targets[vmid] for vmid in errors}
             host.out.line(_failures(errors))
@@ -170,11 +174,19 @@ def undrain(
         mover = Mover(host, is_cancelled)
         record.phase = Phase.RETURNING
         write_drain(host.cfs, host.node, record)
+        # Before the maintenance ends, or HA could have an older node move them
+        fetched = _release_from_older_nodes(host, mover, record) if move_home else {}
         if record.sets_maintenance:
             mover.end_maintenance()
             record.sets_maintenance = False
             write_drain(host.cfs, host.node, record)
-        _start(host, mover, record)
+        _start(host, mover, record, {*record.stopped} - fetched.keys())
+        _return_to_ha(host, mover, record, {*record.ignored} - fetched.keys())
+        for vmid, node in fetched.items():
+            mover.await_backups([vmid], backup_timeout)
+            if is_cancelled():
+                raise ClusterError(f"the return of the guests to {host.node} was cancelled")
+            _fetch(host, mover, record, vmid, node)
         errors: dict[int, str] = {}
         for _ in range(ATTEMPTS * move_home):
             away = _away(host, host.node, record)
@@ -183,8 +195,8 @@ def undrain(
             mover.await_backups(away, backup_timeout)
             for vmid, node in away.items():
                 host.out.line(f"guest {vmid}: returns from {node}")
-            if not away or not (errors := mover.migrate(dict.fromkeys(away, host.node))):
-                errors = {}
+            errors = mover.migrate(dict.fromkeys(away, host.node)) if away else {}
+            if not _may_retry(errors):
                 break
         if errors:
             raise ClusterError(f"cannot bring all guests back to {host.node}: {_failures(errors)}")
@@ -198,8 +210,10 @@ def abandon(host: Host, node: str) -> str:
         return ""
     if record.sets_maintenance:
         HaStore(host).queue_command(maintenance_line(node, enable=False))
+    Mover(host, lambda: False).change_ha_state(record.ignored, "ignored", "started")
     write_drain(host.cfs, node, None)
-    stopped = f"shut down and not started again: {_names(record.stopped)}" if record.stopped else ""
+    down = {*record.stopped} - {*record.ignored}
+    stopped = f"shut down and not started again: {_names(down)}" if down else ""
     return "; ".join(filter(None, (_describe_away(_away(host, node, record)), stopped)))
 
 
@@ -219,22 +233,95 @@ def _shut_down(host: Host, mover: Mover, record: Drain, vmids: set[int]) -> None
     if vmids := vmids & running_guests(host):
         record.stopped = sorted({*record.stopped, *vmids})
         write_drain(host.cfs, host.node, record)
-        mover.shut_down(vmids)
-        limit = HA_SECONDS + SHUTDOWN_SECONDS  # HA only accepts the request
+        try:
+            _release_from_ha(host, mover, record, vmids)
+            mover.shut_down(vmids - managed_guests(host.cfs))
+        finally:
+            _return_to_ha(host, mover, record, vmids)
+        limit = HA_SECONDS + SHUTDOWN_SECONDS  # for those that HA was already asked to stop
         wait_until(lambda: not vmids & running_guests(host), limit, POLL_SECONDS, host.clock)
 
 
-def _start(host: Host, mover: Mover, record: Drain) -> None:
-    if not record.stopped:
+def _release_from_ha(host: Host, mover: Mover, record: Drain, vmids: Collection[int]) -> None:
+    """HA's own stop kills a guest after the timeout, and HA restarts one that is shut down directly."""
+    if managed := managed_guests(host.cfs, started=True).intersection(vmids):
+        record.ignored = sorted({*record.ignored, *managed})
+        write_drain(host.cfs, host.node, record)
+        host.out.line(f"guest {_names(managed)}: HA ignores it during its shutdown")
+        mover.ignore_in_ha(managed)
+
+
+def _return_to_ha(host: Host, mover: Mover, record: Drain, vmids: Collection[int]) -> None:
+    """Only a guest that is down gets the state ``stopped``: HA would kill any other."""
+    if ignored := {*record.ignored}.intersection(vmids):
+        down = ignored & {*record.stopped} & _local_guests(host) - running_guests(host)
+        for vmid in down:
+            mark_change(host, vmid, Mark.STOP)  # as after HA's own stop
+        mover.change_ha_state(down, "ignored", "stopped")
+        mover.change_ha_state(ignored - down, "ignored", "started")
+        record.ignored = sorted({*record.ignored} - ignored)
+        write_drain(host.cfs, host.node, record)
+
+
+def _release_from_older_nodes(host: Host, mover: Mover, record: Drain) -> dict[int, str]:
+    """Take the containers that their node's migration could kill out of HA; return their nodes."""
+    stays_in_maintenance = mover.in_maintenance() and not record.sets_maintenance
+    staying = managed_guests(host.cfs)
+    if not stays_in_maintenance:
+        staying -= managed_guests(host.cfs, started=True)
+    containers = {
+        vmid: node
+        for vmid, node in _on_older_nodes(host, {*record.guests} - staying).items()
+        if vmid in record.stopped or mover.is_container_running(node, vmid)
+    }
+    _release_from_ha(host, mover, record, containers)
+    return containers
+
+
+def _on_older_nodes(host: Host, vmids: Collection[int]) -> dict[int, str]:
+    """Return the containers that are on an online node without `shutdown_policy`, and their nodes."""
+    others = {node for node, member in host.cfs.members().nodes.items() if member.online} - {host.node}
+    older = {node for node in others if not spares_containers(host.cfs, node)}
+    return {
+        vmid: guest.node
+        for vmid, guest in sorted(host.cfs.guests_fresh().items())
+        if vmid in vmids and not MIGRATES_LIVE[guest.kind] and guest.node in older
+    }
+
+
+def _fetch(host: Host, mover: Mover, record: Drain, vmid: int, node: str) -> None:
+    """After a failure HA still ignores the container, because a failback would kill it."""
+    host.out.line(f"guest {vmid}: returns from {node} while stopped, because that node has an older version")
+    record.stopped = sorted({*record.stopped, vmid})
+    write_drain(host.cfs, host.node, record)
+    try:
+        mover.fetch_container(node, vmid)
+    except ClusterError as err:
+        note = f". HA ignores guest {_names(record.ignored)} until the drain ends" if record.ignored else ""
+        raise ClusterError(f"cannot bring guest {vmid} back to {host.node}: {err}{note}") from err
+    _start(host, mover, record, {vmid})
+    _return_to_ha(host, mover, record, [vmid])
+
+
+def _may_retry(errors: Mapping[int, str]) -> bool:
+    """A container that is still shutting down could stop before a retry, which would then leave it off."""
+    return bool(errors) and not any(NOT_KILLED in error for error in errors.values())
+
+
+def _start(host: Host, mover: Mover, record: Drain, vmids: set[int]) -> None:
+    if not vmids:
         return
-    mover.start(set(record.stopped) & host.cfs.guests_fresh().keys())
+    older = _on_older_nodes(host, vmids)
+    mover.start(vmids & host.cfs.guests_fresh().keys() - older.keys())
+    for vmid, node in older.items():
+        mover.start_container(node, vmid)
 
     def pending() -> set[int]:
-        return set(record.stopped) & _local_guests(host) - running_guests(host)
+        return vmids & _local_guests(host) - running_guests(host)
 
     if not wait_until(lambda: not pending(), HA_SECONDS, POLL_SECONDS, host.clock):
         raise ClusterError(f"guest {_names(pending())} has not started again: see its tasks")
-    record.stopped = []
+    record.stopped = sorted({*record.stopped} - vmids)
     write_drain(host.cfs, host.node, record)
 
 

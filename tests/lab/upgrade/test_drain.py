@@ -1,10 +1,14 @@
 """``pvecm node drain`` and ``undrain``, with managed, replicated and unmovable guests. In order."""
 
+import json
+
 import pytest
 
 from lab import wait_for
 from lab.cluster import wait_writable
+from lab.guests.debian_container import ensure_busybox_template
 from lab.guests.ha import HaCluster
+from tests.lab.containers.support_running_containers import upload_template
 from tests.lab.ha.support_health import limited_api, protection, sh, wait_findings
 from tests.lab.restic.support_restic import finish, start_in_background
 from tests.lab.upgrade.support_upgrade import PROVOKED, assert_no_flags, owners
@@ -14,6 +18,9 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 VM = "--kvm 0 --memory 32 --vga none --freeze 1 --startup down=1"
 HOOK = "#!/bin/sh\nwhile test -e /run/hold-$1; do touch /run/held; sleep 1; done\n"
 HOME = dict.fromkeys((100, 101, 102, 103), "n1")
+INIT = "#!/bin/sh\ntrap 'test -e /stubborn || exit 0' PWR\nwhile :; do sleep 3600 & wait; done\n"
+AS_OLDER_VERSION = """from quorate.node.host import Host
+Host().cfs.status_set("kv/version-info", b'{"version": "9.2.6", "repoid": "0123", "quorate": "0.4.0"}')"""
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +38,9 @@ def lab(laboratories, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def expected(allow_warnings):
-    allow_warnings(f"{PROVOKED}|:(qmigrate|qmshutdown):|move to node|could not notify via")
+    allow_warnings(
+        f"{PROVOKED}|:(qmigrate|qmshutdown|vzmigrate|vzshutdown|undrain):|move to node|could not notify via"
+    )
 
 
 def test_drain_from_another_node_moves_all_running_guests_and_survives_a_reboot(lab):
@@ -106,6 +115,72 @@ def test_unmovable_guest_blocks_the_drain_or_is_shut_down_and_started_again(lab)
     assert "stopped" not in sh(n1, "qm status 104")
     assert owners(n1) == HOME | {104: "n1"}
     sh(n1, "qm stop 104; qm destroy 104")
+
+
+def add_container(node, vmid, options=""):
+    """Start a container that ignores its shutdown while it has the file /stubborn."""
+    upload_template(node, ensure_busybox_template(), "local:vztmpl/web.tar.zst")
+    node.write_file("/root/init", INIT)
+    sh(node, f"pct create {vmid} local:vztmpl/web.tar.zst --rootfs local:0.05 --startup down=7 {options}")
+    sh(node, f"pct mount {vmid}; cat init > /var/lib/lxc/{vmid}/rootfs/sbin/init; pct unmount {vmid}")
+    sh(node, f"pct start {vmid}")
+
+
+def ha_states(node, *sids):
+    resources = json.loads(sh(node, "pvesh get /cluster/ha/resources --output-format json"))
+    return [each.get("state", "started") for sid in sids for each in resources if each["sid"] == sid]
+
+
+def test_managed_unmovable_guests_are_shut_down_but_not_killed(lab):
+    n1 = lab.nodes[0]
+    sh(n1, "truncate -s 1M /root/a.iso; install -D a.iso /var/lib/vz/template/iso/a.iso")
+    sh(n1, "qm create 104 --kvm 0 --memory 32 --vga none --startup down=2 --cdrom local:iso/a.iso")
+    add_container(n1, 202, "--mp0 /srv,mp=/mnt")
+    sh(n1, "ha-manager add ct:202; ha-manager add vm:104 --wait")
+    pid = sh(n1, "cat /run/qemu-server/104.pid")
+    assert "shutdown failed for VM 104" in sh(n1, "pvecm node drain n1 --unmovable shutdown", fails=True)
+    assert ha_states(n1, "vm:104", "ct:202") == ["started", "stopped"]
+    sh(n1, "pvecm node undrain n1")
+    assert ha_states(n1, "vm:104", "ct:202") == ["started", "started"]
+    assert sh(n1, "cat /run/qemu-server/104.pid") == pid
+    assert "running" in sh(n1, "pct status 202")
+    sh(n1, "ha-manager remove vm:104; qm stop 104; qm destroy 104")
+    sh(n1, "ha-manager remove ct:202; pct stop 202; pct destroy 202")
+
+
+def test_containers_get_their_down_time_and_are_not_killed_on_the_way_out_or_home(lab):
+    n1, vmids = lab.nodes[0], (200, 201)
+
+    def on_each(command):
+        return [sh(lab.node(owners(n1)[vmid]), command.format(vmid)) for vmid in vmids]
+
+    def assert_spared(command, *errors):
+        before = on_each("pct exec {0} touch /stubborn; lxc-info --pid --name {0}")
+        output = sh(n1, command, fails=True)
+        assert all(error in output for error in errors), output
+        assert on_each("lxc-info --pid --name {0}") == before
+
+    for vmid in vmids:
+        add_container(n1, vmid)
+    sh(n1, "ha-manager add ct:201 --wait")
+    timeouts = [f"CT {vmid} did not shut down within 7 s" for vmid in vmids]
+    assert_spared("pvecm node drain n1", *timeouts)
+    on_each("pct exec {} rm /stubborn")
+    sh(n1, "pvecm node drain n1")
+    assert_spared("pvecm node undrain n1", *timeouts)
+
+    for node in lab.nodes[1:]:
+        node.systemctl("stop", "pvestatd")
+        node.python(AS_OLDER_VERSION)
+    assert_spared("pvecm node undrain n1", "guest 200", "within 7 s", "HA ignores guest 201")
+    on_each("pct exec {} rm /stubborn")
+    sh(n1, "pvecm node undrain n1")
+    for node in lab.nodes[1:]:
+        node.systemctl("start", "pvestatd")
+    assert sh(n1, "pct status 200; pct status 201").count("running") == 2
+    assert ha_states(n1, "ct:201") == ["started"]
+    sh(n1, "ha-manager remove ct:201")
+    on_each("pct stop {0}; pct destroy {0}")
 
 
 def test_guest_that_stopped_during_an_unfinished_drain_is_named(lab):

@@ -9,7 +9,7 @@ from quorate.api.operations.root import version_info
 from quorate.api.processes.service import command_line
 from quorate.base.pidfile import AlreadyRunningError
 from quorate.base.settings import Settings
-from quorate.cfs.peers import PRODUCT_FIELD
+from quorate.cfs.peers import PRODUCT_FIELD, SPARES_FIELD
 from quorate.statd.daemon import serve
 from quorate.supervisor.supervisor import ServiceError
 
@@ -19,7 +19,7 @@ def run(settings: Settings) -> None:
     if os.geteuid() != 0:
         raise ServiceError("please run as root")
     try:
-        serve(settings, {**version_info(), PRODUCT_FIELD: __version__})
+        serve(settings, {**version_info(), PRODUCT_FIELD: __version__, SPARES_FIELD: "1"})
     except AlreadyRunningError as err:
         raise ServiceError(f"unable to start: {err} (see 'systemctl status pvestatd')") from err
     except OSError as err:

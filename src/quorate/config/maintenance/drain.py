@@ -30,6 +30,8 @@ class Drain:
     """Those whose home this node is."""
     stopped: list[int] = field(default_factory=list)
     """Those that it has shut down."""
+    ignored: list[int] = field(default_factory=list)
+    """Those whose HA state it has changed from ``started`` to ``ignored``, and has yet to set again."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     @property

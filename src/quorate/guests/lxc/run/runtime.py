@@ -60,6 +60,11 @@ class RunFiles:
         return self.directory / "launched"
 
     @property
+    def spared(self) -> Path:
+        """Exists once a drain has tried to move the container: no migration kills it until its next start."""
+        return self.directory / "spared"
+
+    @property
     def has_environment(self) -> Path:
         """Exists if this boot has the script `lxc_config.EXEC_WRAPPER`."""
         return self.directory / "has-environment"

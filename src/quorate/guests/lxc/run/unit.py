@@ -42,6 +42,10 @@ _CONSEQUENCES: Final = (
 _LXC_ERROR: Final = re.compile(r"^lxc-start \S+ \S+ ERROR +\S+ - \S+ - (.*)$", re.MULTILINE)
 
 
+class ShutdownTimeoutError(GuestError):
+    """The container still runs after its shutdown timeout."""
+
+
 class StartError(GuestError):
     """The container did not start, and none of its processes is left."""
 
@@ -54,7 +58,7 @@ def start(host: Host, vmid: int, *, debug: bool) -> None:
             f"startup for container '{vmid}' failed: containers need systemd, which is not running"
         )
     with _holding(files.starting):
-        for path in (files.launched, files.lxc_log, files.pid):
+        for path in (files.launched, files.lxc_log, files.pid, files.spared):
             path.unlink(missing_ok=True)
         files.starting.write_text("debug" if debug else "")
         files.messages.write_text("")
@@ -77,7 +81,7 @@ def stop(host: Host, vmid: int, *, timeout: float, force: bool, has_init_system:
     with _holding(RunFiles(host.settings, vmid).stopping):
         if not ((timeout or not force) and _shut_down(host, vmid, timeout, repeat=has_init_system)):
             if not force:
-                raise GuestError(
+                raise ShutdownTimeoutError(
                     f"container did not stop within {timeout:g} s: wait longer, or run 'pct stop {vmid}'"
                 )
             if timeout:

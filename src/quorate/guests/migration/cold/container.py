@@ -13,6 +13,7 @@ from quorate.guests.lxc.config.options import mount_points
 from quorate.guests.lxc.disks import mounts
 from quorate.guests.lxc.disks.volumes import free_volume
 from quorate.guests.lxc.run import control, output_log, runtime
+from quorate.guests.migration import shutdown_policy
 from quorate.guests.migration.cold.guest import LocalVolume
 from quorate.guests.migration.container.plan import plan_migration, rename_volumes
 from quorate.guests.migration.protocol import MigrationError
@@ -45,9 +46,11 @@ class ColdContainer:
         """Proxmox VE has all options of containers."""
         return iter(())
 
+    def prepare_shutdown(self, options: MigrationOptions, default: int) -> int:
+        return shutdown_policy.prepare_shutdown(self.host, self.vmid, options, default)
+
     def shut_down(self, seconds: int | None) -> None:
-        """It is killed after the timeout, as in each restart migration."""
-        control.shutdown(self.host, self.vmid, timeout=seconds, force=True, skiplock=True)
+        shutdown_policy.shut_down(self.host, self.vmid, seconds)
 
     def start(self) -> None:
         control.start(self.host, self.vmid)

@@ -31,6 +31,9 @@ class ColdGuest(Protocol):
     def misread(self, file: GuestFile) -> Iterator[str]:
         """List what Proxmox VE would misread in this type's options, each with its remedy."""
 
+    def prepare_shutdown(self, options: MigrationOptions, default: int) -> int:
+        """Return the timeout for the shutdown of the running guest."""
+
     def shut_down(self, seconds: int | None) -> None:
         """Regardless of its lock."""
 

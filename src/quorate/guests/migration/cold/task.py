@@ -73,7 +73,10 @@ def run(
         to_proxmox=to_proxmox,
     )
     journey = OutgoingMigration(host, record, say)
-    target, timeout = ColdTarget(journey), SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout
+    target, timeout = ColdTarget(journey), SHUTDOWN_TIMEOUT
+    if running:
+        with failing():
+            timeout = guest.prepare_shutdown(options, SHUTDOWN_TIMEOUT)
     run_job = None
     if replica is not None:
         if replicated is None:

@@ -70,6 +70,9 @@ class ColdVm:
             if _has_own_layout(file[name].values):
                 yield f"section [{name}] has a layout that Proxmox VE does not know: delete or revert it"
 
+    def prepare_shutdown(self, options: MigrationOptions, default: int) -> int:
+        return default if options.timeout is None else options.timeout
+
     def shut_down(self, seconds: int | None) -> None:
         """It is never killed."""
         control.shut_down(self.host, self.vmid, seconds=seconds, skiplock=True)

@@ -20,6 +20,8 @@ from quorate.guests.lxc.disks import mounts
 from quorate.guests.lxc.disks.volumes import free_volumes
 from quorate.guests.lxc.run import control, output_log
 from quorate.guests.lxc.run.runtime import is_running
+from quorate.guests.lxc.run.unit import ShutdownTimeoutError
+from quorate.guests.migration import shutdown_policy
 from quorate.guests.migration.container.plan import Method, rename_volumes
 from quorate.guests.migration.container.transfers import VolumeTransfer, ask, delete_temporary_snapshots
 from quorate.guests.migration.outgoing import OutgoingMigration, RemoteTarget, SourceNode
@@ -42,7 +44,7 @@ class Work:
 
     text: str
     timeout: int
-    """Seconds for the shutdown, after which the container is killed."""
+    """Seconds for the shutdown; see `shutdown_policy`."""
     transfers: list[VolumeTransfer] = field(default_factory=list)
     shared: list[str] = field(default_factory=list)
     replicate: Callable[[], None] | None = None
@@ -99,7 +101,11 @@ class ContainerSource(SourceNode):
         self._journey.record.save(self._host.settings)
         self.stopped_at = self._host.clock.monotonic()
         with failing():
-            control.shutdown(self._host, self._vmid, timeout=self._work.timeout, force=True, skiplock=True)
+            try:
+                shutdown_policy.shut_down(self._host, self._vmid, self._work.timeout)
+            except ShutdownTimeoutError:
+                self._journey.record.shutdown_timeout = None  # or the rollback would wait as long again
+                raise
         self._finish()
 
     def cancel(self) -> None:
@@ -155,7 +161,8 @@ class ContainerSource(SourceNode):
                 is_ours = self._config.read().current.values.get("lock") == "migrate"
                 if is_ours and is_running(host.settings, self._vmid):
                     self._journey.say(f"waiting for the shutdown of CT {self._vmid}, to start it again")
-                    control.shutdown_locked(host, self._vmid, timeout=record.shutdown_timeout, force=True)
+                    force = not shutdown_policy.is_spared(host, self._vmid)
+                    control.shutdown_locked(host, self._vmid, timeout=record.shutdown_timeout, force=force)
         except GuestError as err:
             host.out.warning(f"CT {self._vmid} may still shut down: {err}")
         record.shutdown_timeout = None

@@ -17,6 +17,7 @@ from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.core.replicas.volumes import replicated_volumes
 from quorate.guests.lxc.config.options import MountType, mount_points
 from quorate.guests.lxc.run.runtime import is_running
+from quorate.guests.migration import shutdown_policy
 from quorate.guests.migration.addresses import Usual, target_address
 from quorate.guests.migration.container.plan import Method, Plan, plan_migration
 from quorate.guests.migration.container.source import ContainerSource, ContainerTarget, Work
@@ -106,7 +107,7 @@ def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> t
         transfers.append(VolumeTransfer(journey=journey, move=move, speed=speed))
     work = Work(
         text=file.to_text(),
-        timeout=SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout,
+        timeout=shutdown_policy.prepare_shutdown(host, vmid, options, SHUTDOWN_TIMEOUT) if running else 0,
         transfers=transfers,
         shared=plan.shared,
         replicate=_replication(host, guest, target, say) if replicated else None,
