@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
@@ -81,14 +82,16 @@ def version_info() -> dict[str, str]:
 
 def index_operations(operations: Iterable[Operation]) -> list[Operation]:
     """Return the index operations for the path tree of ``operations``."""
-    paths = [operation.path for operation in operations]
-    return [_index(path, key, paths) for path, key in _INDEX_PATHS.items()]
+    below: defaultdict[str, set[str]] = defaultdict(set)
+    for path in {*(operation.path for operation in operations), *_INDEX_PATHS}:
+        parent = ""
+        for part in parts_of(path):
+            below[parent or "/"].add(part)
+            parent += f"/{part}"
+    return [_index(path, key, below[path]) for path, key in _INDEX_PATHS.items()]
 
 
-def _index(path: str, key: str, paths: list[str]) -> Operation:
-    depth = len(parts_of(path))
-    inner = {*paths, *_INDEX_PATHS}
-    names = {parts_of(other)[depth] for other in inner if _below(path, other)}
+def _index(path: str, key: str, names: set[str]) -> Operation:
     children = [{key: name} for name in sorted(names) if not name.startswith("{")]
 
     def listing(ctx: Context, **_placeholders: object) -> list[dict[str, str]]:
@@ -110,11 +113,6 @@ def _index(path: str, key: str, paths: list[str]) -> Operation:
         ),
         permission=ALL,
     )
-
-
-def _below(path: str, other: str) -> bool:
-    here, there = parts_of(path), parts_of(other)
-    return len(there) > len(here) and there[: len(here)] == here
 
 
 def _version(ctx: Context) -> dict[str, str]:
