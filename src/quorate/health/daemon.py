@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import logging
 import time
 from contextlib import suppress
@@ -10,6 +9,7 @@ from typing import Final
 
 from quorate.base.errors import QuorateError
 from quorate.base.failures import Failures
+from quorate.base.process.loading import loading_modules
 from quorate.base.settings import Settings
 from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
@@ -26,10 +26,12 @@ def serve(settings: Settings) -> None:
     host, failures = Host(settings=settings), Failures()
     logging.getLogger("quorate.config").setLevel(logging.ERROR)  # the files' own daemons log their faults
     wait_until(lambda: _is_requested(host), START_DELAY, 1.0)
-    from quorate.health.monitor import Monitor  # imports every subsystem, which would slow the boot
+    with loading_modules():
+        import encodings.idna  # noqa: F401 - or each forked check that connects would load it
+
+        from quorate.health.monitor import Monitor  # imports every subsystem, which would slow the boot
 
     monitor = Monitor(host)
-    gc.freeze()  # a collection in a forked check would copy every page
     while True:
         pause = RETRY_SECONDS
         try:

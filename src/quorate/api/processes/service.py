@@ -6,7 +6,6 @@ What their workers do is in `serving`, which is imported by them alone: the supe
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import pwd
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.api.http.sockets import open_local_socket, open_socket
 from quorate.api.pveproxy.tls import TlsError, read_proxy_config
 from quorate.base.errors import raising
+from quorate.base.process.loading import loading_modules
 from quorate.base.settings import API_PORT, GROUP, Settings
 from quorate.supervisor import command
 from quorate.supervisor.supervisor import Service, ServiceError, Tell, run_service
@@ -76,8 +76,10 @@ def run_front(settings: Settings, port: int = API_PORT, host: str | None = None)
 
     def serve(listening: socket.socket, tell: Tell) -> None:
         with _loading():
+            from quorate.api.operations.all import all_operations
             from quorate.api.processes.serving import serve_front
 
+            all_operations()  # imports most of the worker's modules
         serve_front(settings, listening, tell)
 
     run_service(
@@ -102,12 +104,10 @@ def _loading() -> Iterator[None]:
     names = ("SSL_CERT_FILE", "SSL_CERT_DIR")
     before = {name: os.environ.get(name) for name in names}
     os.environ.update(dict.fromkeys(names, os.devnull))
-    gc.disable()
     try:
-        yield
+        with loading_modules():
+            yield
     finally:
-        gc.freeze()
-        gc.enable()
         for name, value in before.items():
             if value is None:
                 del os.environ[name]

@@ -9,6 +9,7 @@ from typing import NoReturn
 from quorate.base import compiled
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
+from quorate.base.process.loading import loading_modules
 from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings
 
@@ -87,7 +88,8 @@ def main(arguments: Sequence[str], settings: Settings) -> int:
         sys.stdout.write(USAGE)
         return 0
     reason = compiled.use()  # must run before any of the compiled modules is imported
-    from quorate.pmxcfs.daemon import daemon  # late: the help needs neither Corosync nor the kernel
+    with loading_modules():
+        from quorate.pmxcfs.daemon import daemon  # late: the help needs neither Corosync nor the kernel
 
     variant = f"in Python alone: {reason}" if reason else "compiled"
     return daemon.run(

@@ -5,12 +5,10 @@ from __future__ import annotations
 import os
 
 from quorate import __version__
-from quorate.api.operations.root import version_info
-from quorate.api.processes.service import command_line
 from quorate.base.pidfile import AlreadyRunningError
+from quorate.base.process.loading import loading_modules
 from quorate.base.settings import Settings
-from quorate.cfs.peers import PRODUCT_FIELD, SPARES_FIELD
-from quorate.statd.daemon import serve
+from quorate.supervisor.command import daemon_command
 from quorate.supervisor.supervisor import ServiceError
 
 
@@ -18,6 +16,11 @@ def run(settings: Settings) -> None:
     """Run the daemon. Raises ServiceError."""
     if os.geteuid() != 0:
         raise ServiceError("please run as root")
+    with loading_modules():
+        from quorate.api.operations.root import version_info
+        from quorate.cfs.peers import PRODUCT_FIELD, SPARES_FIELD
+        from quorate.statd.daemon import serve
+
     try:
         serve(settings, {**version_info(), PRODUCT_FIELD: __version__, SPARES_FIELD: "1"})
     except AlreadyRunningError as err:
@@ -27,7 +30,7 @@ def run(settings: Settings) -> None:
 
 
 def entry() -> None:
-    command_line("pvestatd", "The status daemon of a cluster's node.", run)
+    daemon_command("pvestatd", "The status daemon of a cluster's node.", run)
 
 
 if __name__ == "__main__":

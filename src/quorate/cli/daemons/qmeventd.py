@@ -10,11 +10,10 @@ import sys
 from collections.abc import Sequence
 from typing import NoReturn
 
+from quorate.base.process.loading import loading_modules
 from quorate.base.process.loop_signals import handling_signals
 from quorate.base.settings import Settings
 from quorate.cli.framework.program import run_command_line
-from quorate.guests.qemu.run.events import EventServer
-from quorate.tasks import local_node
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
@@ -29,6 +28,10 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
 
 
 async def _serve(settings: Settings) -> None:
+    with loading_modules():
+        from quorate.guests.qemu.run.events import EventServer
+        from quorate.tasks import local_node
+
     task = asyncio.current_task()
     assert task is not None
     with handling_signals({signal.SIGTERM: task.cancel, signal.SIGINT: task.cancel}):
