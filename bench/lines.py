@@ -108,6 +108,13 @@ LIST_1000 = Line("qm list, 1,000 VMs", "ms", Goal(10, Basis.LINE, line=LIST_100.
 DAEMONS_BEFORE = Line("daemons of d0239d2", "MiB", None)
 DAEMONS = Line("daemons, PSS", "MiB", Goal(1, Basis.LINE, line=DAEMONS_BEFORE.name))
 COMMANDS = (EMPTY_PYTHON, *SHORT_COMMANDS, LIST_100, LIST_1000, DAEMONS_BEFORE, DAEMONS)
+BOOT_BASELINE = "366af232"
+_BOOT_STAGES = ("boot to API", "with requests", "first minute")
+BOOT_BEFORE = tuple(Line(f"{stage}, {BOOT_BASELINE}", "s", None) for stage in _BOOT_STAGES)
+BOOT_NOW = tuple(
+    Line(stage, "s", Goal(0.5, Basis.LINE, line=before.name))
+    for stage, before in zip(_BOOT_STAGES, BOOT_BEFORE, strict=True)
+)
 HEALTH_IDLE = Line("health, idle node", "%", Goal(1))
 HEALTH_BUSY = Line("health, 3,333 VMs", "%", None)
 HEALTH_VERDICT = Line("verdict, 10,000 VMs", "ms", Goal(100), scale=1e3)
@@ -334,6 +341,8 @@ ONCE = (
     STATUS_WALL,
     *QM,
     *COMMANDS,
+    *BOOT_BEFORE,
+    *BOOT_NOW,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT),
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
     *(SYNC_SMALL, SYNC_LARGE),

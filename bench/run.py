@@ -16,6 +16,7 @@ from bench import measure
 from bench.agents import client, round_trip
 from bench.arguments import PARTS
 from bench.backup import backup
+from bench.boot import boot
 from bench.cluster import calm, measured_cluster, used_by_daemons
 from bench.commands import commands
 from bench.compare import compare
@@ -63,6 +64,7 @@ def run(arguments: argparse.Namespace) -> int:
         "ha",
         "storage",
         "commands",
+        "boot",
         "health",
         "upgrade",
         "realms",
@@ -92,6 +94,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:
         _try("commands", lambda: commands(next(iter(figures.values())), arguments.rounds, _say))
+    if "boot" in parts:
+        _try("boot", lambda: boot(next(iter(figures.values())), arguments.rounds, _say))
     if "qm" in parts:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
     if "backup" in parts:
