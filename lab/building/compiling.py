@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import hashlib
 import os
 import shutil
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from lab.packages import ensure_packages
 from lab.progress import run_step
+from lab.roots.base import CACHE
 
 ROOT = Path(__file__).resolve().parents[2]
 COMPILED = ROOT / "src/quorate/_compiled"
+CACHED = CACHE / "compiled"
+"""Earlier results of all clones. Each lists the digests of its sources."""
 PACKAGES = ("gcc", "libc6-dev", "python3-dev")
 GROUP = "quorate_core"
 LIBRARY = f"{GROUP}__mypyc"
@@ -68,6 +73,10 @@ def compile_into(directory: Path) -> None:
     wanted = {*BUSY, *IN_C, LIBRARY}
     if not compiled.why_not(directory) and compiled.modules(directory) == wanted:
         return
+    for cached in CACHED.glob(f"{_recipe()}-*.done"):
+        if not compiled.why_not(cached):
+            _replace(directory, cached)
+            return
     from mypyc.build import mypycify
     from setuptools import Distribution, Extension
 
@@ -102,6 +111,15 @@ def compile_into(directory: Path) -> None:
         for file, found in ((compiled.SOURCES, digests), (compiled.IMPORTED, imported)):
             (made / file).write_text("".join(f"{module} {digest}\n" for module, digest in found.items()))
         _replace(directory, made)
+        with contextlib.suppress(PermissionError):  # only root has the cache
+            _replace(CACHED / f"{_recipe()}-{time.time_ns()}.done", made)
+
+
+def _recipe() -> str:
+    """Hash what decides the result besides the sources: this file, and the compiler's version."""
+    return hashlib.sha256(
+        Path(__file__).read_bytes() + (ROOT / "requirements.lock").read_bytes()
+    ).hexdigest()[:12]
 
 
 def _imported(packages: Path) -> list[str]:
