@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 
 from bench.arguments import add_arguments
 from lab.commands import labcommands, lifetime
-from lab.commands.checks import format_files
 from lab.commands.move import move
+from lab.commands.sources import format_files
 from lab.errors import LabError
 from lab.host import require_machine
 from lab.nodes.backends import BACKENDS
@@ -94,7 +94,7 @@ def _parser() -> argparse.ArgumentParser:
 
     commands.add_parser(
         "test",
-        help="run the tests (./dev test --help lists the tiers and shards)",
+        help="run the tests (./dev test --help lists the kinds of run)",
         add_help=False,
     )
     command = commands.add_parser("check", help="run the quick tests: lint, types, unit, simulation")
@@ -281,7 +281,7 @@ def _test(arguments: argparse.Namespace) -> int:
 
 
 def _docs(_: argparse.Namespace) -> int:
-    from lab.commands.checks import write_reference
+    from lab.commands.sources import write_reference
     from lab.setup import ensure_setup
 
     ensure_setup(base=False)
@@ -320,8 +320,8 @@ def _package(arguments: argparse.Namespace) -> int:
 
 def _check(_: argparse.Namespace) -> int:
     from lab.building.web import ensure_node_modules
-    from lab.commands.checks import check
     from lab.setup import UNIT_TESTS, ensure_setup
+    from lab.testrun.command import check
 
     ensure_setup(base=False, packages=UNIT_TESTS)
     ensure_node_modules()

@@ -33,6 +33,7 @@ from lab.roots.node_python import prepare_python
 from lab.roots.plain import ensure_plain_root
 from lab.roots.releases import node_suite, own_suite
 from lab.storage.disk import add_disk, remove_disk
+from lab.usage import report_usage
 
 KEY_TYPES = ("rsa", "ed25519")
 GONE = ".gone-"
@@ -179,6 +180,7 @@ class Lab:
     def destroy(self) -> None:
         """Take everything of this lab away, and nothing else. Harmless if it is gone already."""
         if self._record is not None:
+            report_usage(self._record.cgroup)
             remove_lab(self._record)
             self._record = None
 

@@ -1,5 +1,5 @@
 """What holds for all tests: Hypothesis judges results, never the speed of a busy machine, and looks at the
-same values in every run; shards use new ones."""
+same values in every run; only ``./dev test --search`` uses new ones."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--compiled", action="store_true", help="with the compiled modules (./dev compile)")
     parser.addoption("--release", choices=list(RELEASES), help="the Debian release of lab nodes")
     parser.addoption("--shard", help="only the tests of this shard of tests/shards.toml")
-    parser.addoption("--report", type=Path, help="write the times per file and the failed tests to this file")
+    parser.addoption("--report", type=Path, help="write the results and times to this file")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -44,7 +44,7 @@ def missing_packages() -> tuple[str, ...]:
 
 def ensure_web() -> None:
     """web/dist as the sources say. Raises LabError when npm or the build fails."""
-    wanted = _digest(*SOURCES)
+    wanted = digest(*SOURCES)
     if _read(DIST / STAMP) == wanted:
         return
     with alone(LOGS / "web-build.lock", "builds the web interface"):
@@ -65,7 +65,7 @@ def _build() -> None:
 def ensure_node_modules() -> None:
     """web/node_modules with exactly what package-lock.json names; also the linters and tests' tools."""
     stamp = NODE_MODULES / STAMP
-    wanted = _digest("package-lock.json", "package.json", ".npmrc")
+    wanted = digest("package-lock.json", "package.json", ".npmrc")
     if _read(stamp) == wanted:
         return
     with alone(LOGS / "npm.lock", "installs the web interface's packages"):
@@ -109,8 +109,8 @@ def _replace(build: Path, target: Path) -> None:
             path.unlink()
 
 
-def _digest(*names: str) -> str:
-    """Of the contents of these files and directories below web/."""
+def digest(*names: str) -> str:
+    """Hash the contents of these files and directories below web/."""
     result = hashlib.sha256()
     for name in names:
         path = WEB / name

@@ -21,6 +21,7 @@ from lab.nodes.processes import cgroup_root, kill_cgroup, make_cgroup, remove_cg
 from lab.progress import run_step
 from lab.record import STATE
 from lab.roots.base import CACHE, build_root
+from lab.usage import report_usage
 
 CLONE = "root/quorate"
 ROOM_MIB = 5000
@@ -90,6 +91,7 @@ class FreshMachine:
                 f"{' '.join(argv)} did not end within {timeout:.0f} s. Its output: {log}"
             ) from error
         finally:
+            report_usage(self.cgroup)
             kill_cgroup(self.cgroup)
             remove_cgroup(self.cgroup)
 

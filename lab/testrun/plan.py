@@ -14,7 +14,6 @@ ROOT = Path(__file__).resolve().parents[2]
 FILE = "tests/shards.toml"
 SLOW = ("tests/lab/", "tests/real/", "tests/unit/cli/test_eleven_years.py")
 """Tests outside these paths run in the quick part, unless they are marked ``long``."""
-SHARD_MINUTES = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +24,7 @@ class Pattern:
     test: str = ""
 
     def matches(self, file: str, test: str) -> bool:
-        return _matches(self.file, file) and _matches(self.test or "*", test)
+        return matches(self.file, file) and matches(self.test or "*", test)
 
     def files(self, root: Path) -> list[str]:
         return sorted(str(path.relative_to(root)) for path in root.glob(self.file))
@@ -33,26 +32,22 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class Shard:
-    """``covers``: the paths whose change makes a pass stale. ``kernel``: the slowest that its nodes run.
-
-    ``also_on``: the releases on which it has to pass besides the machine's.
-    """
+    """``kernel``: the slowest that its nodes run. ``releases``: theirs, if not just the machine's."""
 
     name: str
     tests: tuple[Pattern, ...]
-    covers: tuple[str, ...]
     kernel: str = "shared"
-    also_on: tuple[str, ...] = ()
-    minutes: int = SHARD_MINUTES
+    releases: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """``always``: the regular tests that CI runs however little time is left."""
+    """``ci``: what CI runs after the core tests. ``quick``: the paths of each process of quick tests."""
 
     root: Path
     core: tuple[Pattern, ...]
-    always: tuple[Pattern, ...]
+    ci: tuple[Pattern, ...]
+    quick: tuple[tuple[str, ...], ...]
     shards: Mapping[str, Shard]
 
     def shard(self, name: str) -> Shard:
@@ -100,10 +95,10 @@ def read_plan(root: Path = ROOT) -> Plan:
         data = tomllib.loads((root / FILE).read_text())
         shards = {}
         for name, table in data["shard"].items():
-            paths = {path for area in ("all", *table.pop("covers")) for path in data["areas"][area]}
-            tests, also_on = _patterns(table.pop("tests")), tuple(table.pop("also_on", ()))
-            shards[name] = Shard(name, tests, tuple(sorted(paths)), also_on=also_on, **table)
-        return Plan(root, _patterns(data["core"]), _patterns(data["always"]), shards)
+            tests, releases = _patterns(table.pop("tests")), tuple(table.pop("releases", ()))
+            shards[name] = Shard(name, tests, releases=releases, **table)
+        quick = tuple(tuple(f"tests/{path}" for path in paths) for paths in data["quick"])
+        return Plan(root, _patterns(data["core"]), _patterns(data["ci"]), quick, shards)
     except KeyError as error:
         raise LabError(f"Cannot read {FILE}: {error} is not defined.") from error
     except (tomllib.TOMLDecodeError, TypeError) as error:
@@ -114,7 +109,8 @@ def _patterns(entries: list[str]) -> tuple[Pattern, ...]:
     return tuple(Pattern(*f"tests/{entry}".split("::", 1)) for entry in entries)
 
 
-def _matches(pattern: str, text: str) -> bool:
+def matches(pattern: str, text: str) -> bool:
+    """Only ``*`` is special, since test IDs contain brackets."""
     if "*" not in pattern:
         return pattern == text
     return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), text) is not None

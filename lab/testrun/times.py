@@ -1,59 +1,56 @@
-"""The recorded seconds of each slow test. They order the files, and cap the core tier."""
+"""What each job costs: wall time, CPU time and labs. The recorded wall time orders the queue."""
 
 from __future__ import annotations
 
 import json
-from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
 
 from lab.errors import LabError
-from lab.testrun.plan import ROOT
+from lab.record import write_atomically
+from lab.testrun.pool import REPORTS, Job, Outcome
 
-RECORD = ROOT / "tests/durations.json"
-"""Seconds by tier, file and test function, set-up included."""
-REPORTS = ROOT / "artifacts/reports"
-"""Has the report of the last run of each file; see tests/support/run_report.py."""
-CORE_REPORT = REPORTS / "core.json"
-CORE_SECONDS = 3200
-"""The limit for the sum of the core tier, which runs on four workers."""
+RECORD = "tests/durations.json"
+MEASURED = f"{REPORTS}/durations.json"
+"""The cost of each job's last pass in this clone."""
 UNRECORDED_SECONDS = 180
-"""Assumed for a file that has no record."""
-
-Times = dict[str, dict[str, dict[str, float]]]
 
 
-def recorded() -> Times:
-    times: Times = json.loads(RECORD.read_text())
-    return times
+def with_expected_times(root: Path, jobs: Iterable[Job]) -> list[Job]:
+    recorded = _read(root / RECORD)
+    return [
+        replace(job, expected=recorded.get(job.name, {}).get("seconds", UNRECORDED_SECONDS)) for job in jobs
+    ]
 
 
-def seconds_per_file(*tiers: str) -> dict[str, float]:
-    """Sum the recorded seconds of these tiers."""
-    times, sums = recorded(), Counter[str]()
-    for tier in tiers:
-        sums.update({file: sum(tests.values()) for file, tests in times.get(tier, {}).items()})
-    return dict(sums)
+def cost(outcome: Outcome) -> dict[str, int]:
+    return {"seconds": round(outcome.seconds), "cpu": round(outcome.cpu), "labs": outcome.labs}
 
 
-def refresh_record() -> None:
-    """Copy the times of the last runs into the record, and drop removed tests. Raises LabError."""
-    reports = sorted(REPORTS.glob("*.json"), key=lambda path: path.stat().st_mtime)
-    if not reports:
-        raise LabError(f"Cannot record the tests' times: {REPORTS} has none. Run ./dev test first.")
-    times = recorded()
-    for report in reports:
-        for tier, files in json.loads(report.read_text())["tests"].items():
-            if report == CORE_REPORT:
-                times[tier] = files
-            elif tier != "core":
-                for file, tests in files.items():
-                    times.setdefault(tier, {}).setdefault(file, {}).update(tests)
-    times = {
-        tier: {file: kept for file, tests in files.items() if (kept := _existing(file, tests))}
-        for tier, files in times.items()
-    }
-    RECORD.write_text(json.dumps(times, indent=1, sort_keys=True) + "\n")
+def save_measurement(root: Path, outcome: Outcome) -> None:
+    if outcome.passed:
+        path = root / MEASURED
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(path, json.dumps(_read(path) | {outcome.job.name: cost(outcome)}))
 
 
-def _existing(file: str, tests: dict[str, float]) -> dict[str, float]:
-    text = (ROOT / file).read_text() if (ROOT / file).exists() else ""
-    return {name: seconds for name, seconds in tests.items() if f"def {name.rpartition('::')[2]}(" in text}
+def refresh_record(root: Path, names: Collection[str]) -> None:
+    """Copy the measurements into the record, and drop all jobs but these. Raises LabError."""
+    if not (measured := _read(root / MEASURED)):
+        raise LabError(f"Cannot record the tests' times: {MEASURED} has none. Run ./dev test first.")
+    costs = {name: entry for name, entry in (_read(root / RECORD) | measured).items() if name in names}
+    (root / RECORD).write_text(json_lines(costs) + "\n")
+
+
+def json_lines(entries: Mapping[str, object]) -> str:
+    """Format a JSON object with one line for each key, which keeps diffs short."""
+    return (
+        "{\n"
+        + ",\n".join(f" {json.dumps(key)}: {json.dumps(entries[key])}" for key in sorted(entries))
+        + "\n}"
+    )
+
+
+def _read(path: Path) -> dict[str, dict[str, int]]:
+    return dict(json.loads(path.read_text())) if path.exists() else {}

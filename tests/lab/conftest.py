@@ -32,7 +32,6 @@ from lab.roots.releases import node_suite, own_suite
 from lab.storage.disks import keep_disks, put_disks
 from lab.testrun.pool import KEPT_DISKS
 from tests.conftest import RETRIED_SETUP
-from tests.support.run_report import USED
 
 ARTIFACTS = Path(__file__).resolve().parents[2] / "artifacts/lab"
 MOST_NODES = 5
@@ -126,7 +125,6 @@ class Laboratories:
                 raise
             finally:
                 self._stop_watching(lab)
-                USED["node_cpu"] += _cpu_seconds(lab)
 
     @contextmanager
     def _started(self, disks: Path, *, nodes: int, links: int) -> Iterator[Lab]:
@@ -282,13 +280,6 @@ def _journals(lab: Lab) -> dict[str, str]:
     """Return the nodes' journals by file name."""
     nodes = lab.nodes if lab.is_started else []
     return {f"{lab.name}-{node.name}.journal": node.journal(None, "-o", "short-precise") for node in nodes}
-
-
-def _cpu_seconds(lab: Lab) -> float:
-    if not lab.is_started:
-        return 0.0
-    lines = (lab.record.cgroup / "cpu.stat").read_text().splitlines()
-    return int(dict(line.split() for line in lines)["usage_usec"]) / 1e6
 
 
 def _directory(item: pytest.Item) -> Path:

@@ -75,7 +75,7 @@ def test_several_faults() -> None:
     assert len(outcomes) == 6, "runs, off and stopped, on either node"
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(1800)
 def test_many_more_seeds() -> None:
     first = seed_of_run(SEEDS)

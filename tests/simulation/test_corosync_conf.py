@@ -91,7 +91,7 @@ def test_all_end_with_one_configuration_that_had_quorum(first: int) -> None:
         judge(seed)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + MANY_SEEDS, CHUNK))
 def test_many_more_seeds(first: int) -> None:
     for seed in range(first, first + CHUNK):

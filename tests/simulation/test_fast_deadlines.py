@@ -23,7 +23,7 @@ def test_short_waits_keep_the_invariants(seed: int) -> None:
     World(seed, FastMachine, size=2 + seed % 3).run()
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + 1000, 100))
 def test_short_waits_with_many_more_seeds(first: int) -> None:
     for seed in range(first, first + 100):

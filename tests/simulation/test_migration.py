@@ -70,7 +70,7 @@ def test_seeds(first: int) -> None:
     run_seeds(first, 1000)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(1800)
 def test_many_more_seeds() -> None:
     run_seeds(seed_of_run(SEEDS), MANY_SEEDS)

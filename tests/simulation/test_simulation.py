@@ -56,7 +56,7 @@ def test_a_seed_gives_the_same_run_every_time() -> None:
     assert runs[0] == runs[1]
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + MANY_SEEDS, MANY_CHUNK))
 def test_many_more_seeds(first: int) -> None:
     for seed in range(first, first + MANY_CHUNK):

@@ -43,7 +43,7 @@ def test_seeds_that_failed(seed: int) -> None:
     assert run(seed, 1) > 0
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("first", range(FIRST_AT_LENGTH, FIRST_AT_LENGTH + 500, 100))
 def test_status_converges_at_length(first: int) -> None:
     assert run(first, 100) > 100

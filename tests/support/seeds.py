@@ -1,4 +1,4 @@
-"""Seeds: the same in every run that decides something; ``./dev test --long`` takes one that is new."""
+"""Seeds: the same in every run that decides something; ``./dev test --search`` takes one that is new."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""pytest plugin that marks each slow test with its tier, selects a shard, and orders the files."""
+"""pytest plugin that marks each test with its tier, and selects a shard."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Generator
 import pytest
 
 from lab.errors import LabError
-from lab.testrun import times
 from lab.testrun.plan import FILE, Plan, read_plan
 
 TIER = "tier"
@@ -15,6 +14,8 @@ TIER = "tier"
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "quick: runs in ./dev check")
+    config.addinivalue_line("markers", "search: a long random test; in ./dev test --search, not in --all")
     config.addinivalue_line("markers", f"core: runs in ./dev test; set from {FILE}")
     config.addinivalue_line("markers", "regular: a slow test that is neither core nor long")
 
@@ -26,19 +27,20 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     try:
         plan = read_plan(config.rootpath)
         for item in items:
+            if item.get_closest_marker("search"):
+                item.add_marker("long")
             tier = plan.tier(*_name(item), long=item.get_closest_marker("long") is not None)
             item.user_properties.append((TIER, tier))
-            if tier in ("core", "regular"):
+            if tier != "long":
                 item.add_marker(tier)
         _refuse_unused_patterns(config, plan, items)
         if shard := config.getoption("shard"):
             _select(config, plan, plan.shard(shard).name, items)
     except LabError as error:
         raise pytest.UsageError(str(error)) from error
+    # Parametrized fixtures make pytest interleave files, which would start their labs again
     result = yield
-    # Longest files first: a worker that began one of them last would finish alone
-    seconds = times.seconds_per_file(*{_tier(item) for item in items})
-    items.sort(key=lambda item: (-seconds.get(_name(item)[0], 0), _name(item)[0]))
+    items.sort(key=lambda item: _name(item)[0])
     return result
 
 

@@ -26,7 +26,7 @@ from tests.support.seeds import FRESH
 RACES = 1000 if FRESH else 400
 ADDITIONS = int(os.environ.get("QUORATE_TEST_ADDITIONS", "100"))
 WRITE_SECONDS = float(os.environ.get("QUORATE_TEST_WRITE_SECONDS", "60" if FRESH else "20"))
-"""How long the concurrent writers write; longer in ./dev test --long."""
+"""How long the concurrent writers write; longer in ./dev test --search."""
 LOCK_SECONDS = 120
 LOCKS = f"{PVE}/priv/lock"
 

@@ -1,6 +1,6 @@
 """Two minutes of the history check; ``./dev history`` makes it last for a night (docs/guide/history.md).
 
-QUORATE_TEST_HISTORY_SEED gives it another seed, as its shard does.
+QUORATE_TEST_HISTORY_SEED gives it another seed, as ./dev test --search does.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def test_a_history_under_faults_keeps_every_promise(
     assert set(idle) <= {"expire", "renew"}  # the answer to the first is never yes (core 7.5)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(3600)
 def test_history_and_kills_at_length() -> None:
     assert history(minutes=15, seed=SEED, nodes=3, kills=200) == 0

@@ -21,7 +21,7 @@ from tests.lab.package.support_package import SEEN, apt
 from tests.support.seeds import seed_of_run
 
 SECONDS = 60 * float(os.environ.get("QUORATE_SOAK_MINUTES", "60"))
-pytestmark = [pytest.mark.long, pytest.mark.timeout(SECONDS + 1800)]
+pytestmark = [pytest.mark.search, pytest.mark.timeout(SECONDS + 1800)]
 
 LOAD = {
     "cpu": "while :; do :; done",

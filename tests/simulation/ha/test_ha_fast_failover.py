@@ -127,7 +127,7 @@ def test_random_fast_scenario_keeps_the_invariants(seed: int) -> None:
     check_seed(seed)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(1200)  # includes shrinking a failure
 @pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + 600, 50))
 def test_many_more_fast_scenarios(first: int) -> None:

@@ -71,7 +71,7 @@ def test_random_ha_scenario_keeps_the_invariants(seed: int) -> None:
     check_seeds(seed, 1)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(1200)  # includes shrinking a failure
 @pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + MANY_SEEDS, CHUNK))
 def test_many_more_ha_scenarios(first: int) -> None:
