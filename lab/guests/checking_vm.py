@@ -52,21 +52,22 @@ def install(node: Node) -> None:
 class CheckingVM:
     """One VM that may run on any of ``nodes``. It uses the disks virtio0 to virtio2 and ignores others."""
 
-    def __init__(self, nodes: Sequence[Node], vmid: int) -> None:
-        self.nodes, self.vmid = nodes, vmid
+    def __init__(self, nodes: Sequence[Node], vmid: int, *, kvm: bool = True) -> None:
+        self.nodes, self.vmid, self.kvm = nodes, vmid, kvm
         self.log = f"/var/log/checking-guest-{vmid}.log"
         self._paths: dict[str, str] = {}
 
     def arguments(self, pace: Pace | None = None) -> str:
         """Return the VM's ``args`` option. A clone needs its own, since it names the log."""
-        return shlex.join(qemu_arguments(ROM, self.log, pace or Pace()))
+        return shlex.join(qemu_arguments(ROM, self.log, pace or Pace(), kvm=self.kvm))
 
     def create(self, node: Node, *, pace: Pace | None = None, **options: object) -> None:
         """Create the VM without starting it. ``options``: those of ``qm create``, such as ``virtio0``."""
         for each in self.nodes:
             install(each)
         self.forget_reports()
-        config = {"memory": 32, "cpu": "host", "vga": "none", "args": self.arguments(pace), **options}
+        cpu = {"cpu": "host"} if self.kvm else {"kvm": 0}
+        config = {"memory": 32, **cpu, "vga": "none", "args": self.arguments(pace), **options}
         node.run(["qm", "create", str(self.vmid), *(f"--{key}={value}" for key, value in config.items())])
 
     def start(self, node: Node) -> None:

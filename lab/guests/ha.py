@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -17,9 +16,8 @@ from lab.guests.checking_guest import (
     check_reports,
     kvm_runs_guest,
     parse_reports,
-    qemu_arguments,
 )
-from lab.guests.checking_vm import ROM, CheckingVM, install
+from lab.guests.checking_vm import CheckingVM, install
 from lab.laboratory import Lab
 from lab.node import Node
 from lab.nodes.processes import cgroup_pids
@@ -182,12 +180,12 @@ class HaVM(CheckingVM):
     """
 
     def __init__(self, cluster: HaCluster, vmid: int) -> None:
-        super().__init__(cluster.nodes, vmid)
+        super().__init__(cluster.nodes, vmid, kvm=cluster.kvm)
         self.cluster, self.sid = cluster, f"vm:{vmid}"
         self.log = f"{REPORTS}/{vmid}.log"
 
     def arguments(self, pace: Pace | None = None) -> str:
-        return shlex.join(qemu_arguments(ROM, self.log, pace or LIGHT, kvm=self.cluster.kvm))
+        return super().arguments(pace or LIGHT)
 
     def reports(self, node: Node | None = None) -> list[Report]:
         """Return the reports from one node, or from all including those that are off, ordered by step."""

@@ -1,6 +1,6 @@
 """A guest that keeps writing loses no page and no flushed block: migration, disk move, clone, snapshot.
 
-It runs unpaused under KVM. The storage "data" of the second node can be made slow, full or hanging.
+Under KVM it is never paused. The storage "data" of the second node can be made slow, full or hanging.
 """
 
 from __future__ import annotations
@@ -43,9 +43,14 @@ vmids = itertools.count(100)
 
 
 @pytest.fixture(scope="module")
-def nodes(laboratories, tmp_path_factory):
+def kvm():
+    """For tests whose guest has to run while its RAM is copied. An emulated one is paused."""
     if not kvm_runs_guest():
         pytest.skip(NO_KVM)
+
+
+@pytest.fixture(scope="module")
+def nodes(laboratories, tmp_path_factory):
     with laboratories.cluster(nodes=2, token=None) as lab:
         share(tmp_path_factory.mktemp("shared"), lab.nodes, "/mnt/shared")
         lab.nodes[0].run(["mkdir", "-p", DATA])
@@ -72,7 +77,7 @@ def new_vm(nodes, mounted_storage, allow_warnings):
     created = []
 
     def new():
-        created.append(TestedVM(nodes, next(vmids)))
+        created.append(TestedVM(nodes, next(vmids), kvm=kvm_runs_guest()))
         return created[-1]
 
     yield new
@@ -93,7 +98,7 @@ def test_migration_with_local_disks_there_and_back(vm, nodes, kind):
     vm.boot(RAW, QCOW2)
     for source, target in (nodes, nodes[::-1]):
         log = vm.migrate(source, target, LOCAL, "--migration_type", kind)
-        assert "pausing it" not in log
+        assert ("pausing it" not in log) == vm.kvm
 
 
 def test_migration_on_shared_storage_there_and_back(vm, nodes):
@@ -200,6 +205,7 @@ def inject(vm, fault):
     vm.nodes[node].run(["sh", "-c", script.format(vmid=vm.vmid)])
 
 
+@pytest.mark.usefixtures("kvm")
 def test_faults_during_ram_transfer_keep_guest_running_on_source(vm, nodes, allow_warnings):
     allow_warnings(FAILED_TASK)
     vm.boot(RAW, **ENDLESS_RAM_TRANSFER)
@@ -224,6 +230,7 @@ def write_burst_before_switchover(monitor, storage, **faults):
     monitor.ask("migrate-set-parameters", **{"max-bandwidth": 1 << 30, "downtime-limit": 100})
 
 
+@pytest.mark.usefixtures("kvm")
 def test_target_filling_up_at_switchover_fails_and_keeps_source(vm, nodes, storage, allow_warnings):
     allow_warnings(FAILED_TASK)
     vm.boot(QCOW2, **ENDLESS_RAM_TRANSFER)
@@ -241,6 +248,7 @@ def test_target_filling_up_at_switchover_fails_and_keeps_source(vm, nodes, stora
     assert_burst(vm, nodes[0], BURST_MIB)
 
 
+@pytest.mark.usefixtures("kvm")
 def test_slow_target_has_no_backlog_to_write_while_guest_is_paused(vm, nodes, storage):
     vm.boot(QCOW2, **ENDLESS_RAM_TRANSFER)
     with vm.migrating(*TO_DATA) as (process, monitor):
@@ -278,6 +286,7 @@ def hang_once_mirror_is_ready(monitor, storage):
     wait_for(storage.held, timeout=TASK_SECONDS, what="a write to hang")
 
 
+@pytest.mark.usefixtures("kvm")
 def test_migration_continues_when_hanging_target_recovers(vm, nodes, storage):
     vm.boot(RAW, QCOW2, migrate_speed=8)
     with vm.migrating(*TO_DATA) as (process, monitor):
@@ -292,6 +301,7 @@ def test_migration_continues_when_hanging_target_recovers(vm, nodes, storage):
     "abort", [True, pytest.param(False, marks=pytest.mark.long)], ids=["abort", "timeout"]
 )
 @pytest.mark.timeout(1800)
+@pytest.mark.usefixtures("kvm")
 def test_guest_continues_on_source_while_target_still_hangs(vm, nodes, storage, abort, allow_warnings):
     allow_warnings(FAILED_TASK)
     vm.boot(RAW, **ENDLESS_RAM_TRANSFER)

@@ -56,7 +56,6 @@ def test_container_starts_from_its_replica_and_migrates_back(nodes):
     fail_over_container_and_migrate_back(*nodes, rootfs="btrfs:0", data="btrfs:0.02")
 
 
-@pytest.mark.long
 def test_job_deletes_its_replica_but_no_copy_or_other_name_of_it(nodes):
     n1, n2 = nodes
     run, copy = "pvesr run --id 102-0 --verbose", "hdd:102/vm-102-disk-0.raw"
