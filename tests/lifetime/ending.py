@@ -1,5 +1,6 @@
 """The end of a run: once the faults are over, all must work again and nothing may be left behind."""
 
+import json
 import re
 
 from lab import WaitTimeoutError, wait_for
@@ -62,12 +63,24 @@ def _replicates(player, play, seen):
     elif seen.job:
         now = player.world.view.reports[seen.node]["now"]
         minutes = re.fullmatch(r"\*/(\d+)", seen.job.get("schedule", "*/15"))
+        delay = 60 * int(minutes[1]) if minutes else 0
+        _make_due(player, seen, now + delay + REPLICATION_SECONDS)
         _await(
             player,
             lambda: any(each["time"] >= now for each in player.look().guests[seen.vmid].replicas.values()),
             "replication does not resume",
-            delay=60 * int(minutes[1]) if minutes else 0,
+            delay=delay,
         )
+
+
+def _make_due(player, seen, latest):
+    """Skip the wait for the next run, but only if it would start by ``latest`` anyway."""
+    job = f"{seen.vmid}-0"
+    status = player.run(
+        seen.node, f"pvesh get /nodes/{seen.node}/replication/{job}/status --output-format json"
+    )
+    if status.returncode == 0 and 0 < json.loads(status.stdout)["next_sync"] <= latest:
+        player.run(seen.node, f"pvesr schedule-now {job}")
 
 
 def _await(player, condition, complaint, delay=0):

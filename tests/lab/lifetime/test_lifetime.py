@@ -1,4 +1,4 @@
-"""Short runs of the lifetime test (docs/guide/lifetime.md). A shard gives them new seeds."""
+"""Short runs of the lifetime test (docs/guide/lifetime.md). ./dev test --search gives them new seeds."""
 
 import pytest
 
@@ -6,12 +6,14 @@ from tests.lifetime.admin import BLOCK_STORAGES
 from tests.lifetime.operations import storages_for
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
 from tests.lifetime.steps import Step, parse_steps
-from tests.support.seeds import seed_of_run
+from tests.support.seeds import FRESH, seed_of_run
 
 pytestmark = pytest.mark.timeout(3600)  # only a backstop: each command and wait of a run has its own limit
 
 STEPS = 30
 """A number instead of a time, so that a seed does the same on a busy machine."""
+EMULATED_STEPS = STEPS if FRESH else 10
+"""A step on emulated nodes takes minutes, which only a new seed is worth."""
 BY_NAME = {
     "backup/archives/origin.py": ("origin.owns(archive, stamp := stamps[archive.name])", "True"),
     "guests/core/replicas/snapshots/receiver.py": ("recorded.get(volume) == place and ", ""),
@@ -123,13 +125,13 @@ def test_random_admin_breaks_no_rule(number):
 @pytest.mark.timeout(4 * 3600)
 @pytest.mark.parametrize("kernel", ["uml", "qemu"])
 def test_random_admin_breaks_no_rule_on_block_storage(kernel):
-    assert violations(kernel, seed_of_run(1)) == []
+    assert violations(kernel, seed_of_run(1), steps=EMULATED_STEPS) == []
 
 
 @pytest.mark.long
 @pytest.mark.timeout(2 * 3600)
 def test_random_admin_breaks_no_rule_on_ceph():
-    assert violations("shared", seed_of_run(1), steps=2 * STEPS, ceph=True) == []
+    assert violations("shared", seed_of_run(1), steps=2 * STEPS if FRESH else STEPS, ceph=True) == []
 
 
 @pytest.mark.long
