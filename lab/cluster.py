@@ -25,6 +25,7 @@ def form_cluster(
     cluster: str = "lab",
     links: int | None = None,
     token: int | None = TEST_TOKEN,
+    resting: bool = False,
     at_once: bool = False,
     report: Callable[[str], None] = lambda text: None,
 ) -> None:
@@ -32,6 +33,7 @@ def form_cluster(
 
     ``links``: how many it uses (None: all). ``token`` in ms replaces corosync's default, which makes
     membership changes quick (None: as pvecm writes it); nodes with their own kernel always get a long one.
+    ``resting``: the default token rests as soon as a replaced one, which halves Corosync's idle CPU time.
     ``at_once``: all but two join at the same time.
     Returns when every node is quorate with all, and its /etc/pve can be written.
     """
@@ -43,6 +45,8 @@ def form_cluster(
     token = first.required_token or token
     if token is not None:
         set_token(first, token)
+    elif resting:
+        set_totem(first, seqno_unchanged_const=RESTS_AFTER)
 
     def add(node: Node) -> None:
         report(f"pvecm add {first.address()} on {node.name}")

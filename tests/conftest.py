@@ -3,7 +3,9 @@ same values in every run; only ``./dev test --search`` uses new ones."""
 
 from __future__ import annotations
 
+import gc
 import os
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
@@ -50,6 +52,17 @@ def pytest_configure(config: pytest.Config) -> None:
         reason = compiled.use()
         if reason:
             raise pytest.UsageError(f"--compiled: {reason}")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Modules and tests live as long as the process, so the garbage collector need not scan them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

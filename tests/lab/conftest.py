@@ -34,7 +34,8 @@ from lab.testrun.pool import KEPT_DISKS
 from tests.conftest import RETRIED_SETUP
 
 ARTIFACTS = Path(__file__).resolve().parents[2] / "artifacts/lab"
-MOST_NODES = 5
+NEW_NODES = 3
+"""So many nodes without a cluster are kept. Further ones generate their keys at boot."""
 KEPT = {("lab", 1, 2), ("lab", 1, 3), ("demo", 1, 3)}
 """Clusters (name, links, size) from which several modules start. Keeping one costs a boot of its nodes."""
 TEST_SECONDS = 600
@@ -65,7 +66,7 @@ class Laboratories:
     ) -> Iterator[Lab]:
         """Booted nodes without a cluster (``boot``: only these are on; ``options``: those of `Lab`)."""
         if self._kept and boot is None and not options:
-            disks = self._disks("new", MOST_NODES, lambda: self._lab(nodes=MOST_NODES))
+            disks = self._disks("new", NEW_NODES, lambda: self._lab(nodes=NEW_NODES))
             with self._started(disks, nodes=nodes, links=links) as lab:
                 yield lab
         else:
@@ -95,7 +96,9 @@ class Laboratories:
         @contextmanager
         def formed(nodes: int = size, links: int = used) -> Iterator[Lab]:
             with self.lab(nodes=nodes, links=links, **options) as lab:
-                form_cluster(lab, lab.record.node_names()[:size], cluster=name, links=used, token=token)
+                form_cluster(
+                    lab, lab.record.node_names()[:size], cluster=name, links=used, token=token, resting=True
+                )
                 yield lab
 
         if self._kept and not options and (name, used, size) in KEPT:

@@ -112,7 +112,7 @@ def prepared_lab(kernel, *, ceph=False, **options):
             sh(node, "mkdir -p /etc/systemd/system/corosync.service.d")
             node.write_file("/etc/systemd/system/corosync.service.d/lab.conf", _NO_REAL_TIME)
             node.systemctl("daemon-reload")
-        form_cluster(lab, token=CEPH_TOKEN if ceph else None)
+        form_cluster(lab, token=CEPH_TOKEN if ceph else None, resting=True)
         storages = STORAGES[setup_of(kernel, ceph)]
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)

@@ -36,7 +36,7 @@ def lab(laboratories):
     """n1 and n2 are a cluster with certificates, as the guide leaves them."""
     with laboratories.lab(nodes=3, packages=PACKAGES, seen={str(ensure_hooks()): "/srv/hooks"}) as lab:
         n1, n2, n3 = lab.nodes
-        form_cluster(lab, ["n1", "n2"], token=None)
+        form_cluster(lab, ["n1", "n2"], token=None, resting=True)
         start_authority(n3, [n1, n2])
         for node in (n1, n2):
             wait_api(node)

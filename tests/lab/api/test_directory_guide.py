@@ -26,7 +26,7 @@ FAILED_SYNC = "auth-realm-sync|authentication failure"
 @pytest.fixture(scope="module")
 def lab(laboratories, tmp_path_factory):
     with laboratories.lab(nodes=2, packages=("slapd",)) as lab:
-        form_cluster(lab, token=None)
+        form_cluster(lab, token=None, resting=True)
         n1, n2 = lab.nodes
         place = tmp_path_factory.mktemp("ldap") / "files"
         entries = person("ann", "ann's") + person("ben") + group("ops", member("ann"))

@@ -8,7 +8,6 @@ from lab import wait_for
 from lab.guests.debian_container import ensure_debian_template
 from lab.guests.ha import FAILOVER_SECONDS, STORAGE, HaCluster
 from lab.storage.btrfs import mount_btrfs
-from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.containers.support_running_containers import Ct, prepare_node, upload_template
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.replication.support_replication import wait_for_replica
@@ -203,7 +202,7 @@ def test_replicated_container_moves_onto_its_replica_and_back(lab, ct):
 @pytest.mark.timeout(2400)
 def test_debian_container_is_snapshotted_migrated_and_recovered_by_ha(new_cluster, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
-    lab = new_cluster(token=STEADY_TOKEN)
+    lab = new_cluster(token=None)
     n1, n2, n3 = lab.nodes
     for node in lab.nodes:
         prepare_node(node)

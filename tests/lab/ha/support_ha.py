@@ -6,7 +6,6 @@ from contextlib import contextmanager
 
 from lab.guests.ha import HaCluster
 from lab.roots.layer import ROOT, enabled_units
-from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 FENCING = "|".join(
@@ -32,7 +31,7 @@ def run_maintainer_script(node, name, *arguments):
 
 
 @contextmanager
-def ha_cluster(laboratories, directory, *, nodes=3, token=STEADY_TOKEN, **options):
+def ha_cluster(laboratories, directory, *, nodes=3, token=None, **options):
     """Yield an `HaCluster`. ``directory``: an empty one on the machine; ``options``: those of `Lab`."""
     with laboratories.cluster(nodes=nodes, token=token, **options) as lab:
         yield HaCluster(lab, directory)

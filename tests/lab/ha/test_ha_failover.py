@@ -13,7 +13,6 @@ import pytest
 from lab import wait_for
 from lab.cluster import wait_read_only
 from lab.guests.ha import FAILOVER_SECONDS, LIGHT, SETTLE_SECONDS, HaCluster
-from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.ha.support_faults import (
     SLOW_MIGRATION,
     die_during_migration,
@@ -42,7 +41,7 @@ OUTAGE_SECONDS = 30
 @pytest.fixture
 def ha(new_cluster, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
-    return HaCluster(new_cluster(token=STEADY_TOKEN), tmp_path)
+    return HaCluster(new_cluster(token=None), tmp_path)
 
 
 def test_master_that_is_cut_off_is_reset_before_its_guest_runs_elsewhere(ha):

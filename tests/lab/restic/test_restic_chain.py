@@ -25,7 +25,7 @@ BACKUPS = 50
 @pytest.fixture(scope="module")
 def nodes(laboratories, tmp_path_factory):
     with laboratories.lab(nodes=2, packages=PACKAGES) as lab:
-        form_cluster(lab, token=None)
+        form_cluster(lab, token=None, resting=True)
         share(tmp_path_factory.mktemp("shared"), lab.nodes, "/mnt/shared")
         sh(lab.nodes[0], "pvesm add dir shared --path /mnt/shared --shared 1")
         add_repository(lab.nodes[0], "repo", "/mnt/shared/repo", "--shared 1 --prune-backups keep-last=3")

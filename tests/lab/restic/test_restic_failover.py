@@ -47,7 +47,7 @@ def check_backup(vm, node, expected):
 def test_backups_are_exact_across_a_power_cut_during_one(laboratories, allow_warnings, tmp_path):
     allow_warnings(f"{NODE_FAILURE}|{FAILED_TASKS}|replication job error")
     with laboratories.lab(nodes=3, packages=PACKAGES) as lab:
-        form_cluster(lab, token=None)
+        form_cluster(lab, token=None, resting=True)
         (n1, n2, n3), ha = lab.nodes, HaCluster(lab, tmp_path)
         add_fence_devices(lab.record, n1)
         add_repository(n1, "repo", f"{MOUNTPOINT}/repo", "--shared 1")

@@ -22,7 +22,7 @@ TASK_MS = 240_000.0
 
 @pytest.fixture
 def lab(new_cluster: Callable[..., Lab]) -> Lab:
-    return new_cluster(nodes=2)
+    return new_cluster(nodes=2, token=None)
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ def test_fails(): assert False
 
 
 def run_pytest(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "-p", "no:schemathesis", *arguments]
-    env = {**os.environ, STRICT: "1", "PYTHONPATH": str(ROOT)}
+    argv = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "-p", "xdist", *arguments]
+    env = {**os.environ, STRICT: "1", "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(argv, cwd=directory, env=env, capture_output=True, text=True, check=False)
 
 
