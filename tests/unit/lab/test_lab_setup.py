@@ -17,7 +17,6 @@ from lab import host, record, setup
 from lab.alone import MIB, alone, at_once, require_room, require_room_together
 from lab.building import web
 from lab.cli import main
-from lab.commands import checks
 from lab.errors import LabError
 from lab.host import missing_of_machine
 from lab.progress import COLUMNS, Step, run_step, say
@@ -182,14 +181,6 @@ def test_steps_side_by_side_share_the_line_of_a_terminal(monkeypatch: pytest.Mon
     assert "\r\x1b[KThe shorter one: done in " in text
     assert text.count("\n") == 2
     assert text.endswith(" s\n")
-
-
-def test_output_of_a_silent_part_follows_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(checks, "LOGS", tmp_path / "logs")
-    code = checks._run_silent("web: types", (sys.executable, "-c", "import sys; print('wrong'); sys.exit(2)"))
-    assert (code, capsys.readouterr().out) == (2, "wrong\n")
 
 
 @pytest.mark.parametrize(

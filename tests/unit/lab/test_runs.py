@@ -170,6 +170,12 @@ def test_file_that_runs_nothing_does_not_pass(repo, text):
     assert runs.exit_status(runs.run(repo.root, jobs.shards(plan, [plan.shard("two")]))) == 1
 
 
+def test_failed_tool_fails_the_run_and_its_output_is_shown(tmp_path, capsys):
+    tools = [Job("good", ("python", "-c", "")), Job("bad", ("python", "-c", "exit('wrong type')"))]
+    assert runs.exit_status(runs.run(tmp_path, tools)) == 1
+    assert "bad.log\nwrong type\n" in capsys.readouterr().out
+
+
 def test_silent_job_is_interrupted_and_fails(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(pool, "SILENCE_SECONDS", 1)
     monkeypatch.setattr(pool, "CLEANUP_SECONDS", 1)
