@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,7 @@ from quorate.config.guest import GuestFile
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import Answer, Place
 from quorate.guests.migration.sockets import KeptMonitor
-from quorate.guests.migration.vm import target
+from quorate.guests.migration.vm import exports, target
 from quorate.guests.migration.vm.target import Destination
 from quorate.node.host import Host
 
@@ -50,3 +51,22 @@ def test_a_guest_that_has_arrived_can_be_resumed_again(
     monkeypatch.setattr(target, "config_lock", lambda *_: nullcontext())
     monkeypatch.setattr(target, "read_config", lambda *_: GuestFile("name: web\n"))
     assert Incoming(Destination(host, 106), running=False).resume() is Answer.RUNNING
+
+
+def test_nbd_server_with_tls_gets_a_socket_without_nagles_algorithm(tmp_path, monkeypatch):
+    """QEMU 7.2 does not set TCP_NODELAY itself, and each write of the guest could wait 40 ms."""
+    no_delay, commands = {}, {}
+
+    def pass_fd(name, fd):
+        with socket.fromfd(fd, socket.AF_INET, socket.SOCK_STREAM) as listener:
+            no_delay[name] = listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+    def execute(command, arguments=None):
+        commands[command] = arguments
+        return []
+
+    monkeypatch.setattr(exports, "PORTS", [0])
+    monitor = SimpleNamespace(open=lambda: SimpleNamespace(pass_fd=pass_fd, execute=execute))
+    exports.Exports(Host(settings=Settings(tmp_path), node="n2"), 106, monitor).start({}, "127.0.0.1")
+    assert commands["nbd-server-start"]["addr"] == {"type": "fd", "data": {"str": "nbd"}}
+    assert no_delay == {"nbd": 1}

@@ -10,7 +10,7 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.guests.migration.protocol import MigrationError, UnreachableError
 from quorate.guests.migration.vm.memory import Limits
-from quorate.guests.migration.vm.transfer import send_memory
+from quorate.guests.migration.vm.transfer import offered_capabilities, send_memory
 
 GIB = 1 << 30
 
@@ -49,7 +49,7 @@ class Qemu:
         self.closed += 1
 
 
-def send(qemu: Qemu, check: Callable[[], None] = lambda: None) -> list[str]:
+def send(qemu: Qemu, check: Callable[[], None] = lambda: None, speed: int = 0) -> list[str]:
     said: list[str] = []
     now = [0.0]
 
@@ -59,8 +59,8 @@ def send(qemu: Qemu, check: Callable[[], None] = lambda: None) -> list[str]:
     send_memory(
         qemu,  # type: ignore[arg-type]
         "unix:/m",
-        Limits(),
-        target=[],
+        Limits(speed=speed),
+        target=["multifd"],
         tls=None,
         mirrored=["scsi0"],
         check=check,
@@ -152,3 +152,26 @@ def test_memory_is_not_completed_after_a_mirror_failed() -> None:
 def test_qemus_own_reason_is_told() -> None:
     with pytest.raises(MigrationError, match="migration status error: failed - broken pipe"):
         send(Qemu(lambda _: {"status": "failed", "error-desc": "broken pipe"}))
+
+
+@pytest.mark.parametrize(
+    ("major", "mib", "is_parallel"),
+    [(7, 0, True), (7, 4, False), (7, 5, True), (10, 127, False), (10, 128, True)],
+)
+def test_multifd_is_off_on_both_sides_where_it_would_exceed_the_speed_limit(major, mib, is_parallel):
+    chosen = []
+
+    class MultifdQemu(Qemu):
+        def execute(self, command, arguments=None, **_):
+            if command == "query-version":
+                return {"qemu": {"major": major}}
+            if command == "query-migrate-capabilities":
+                return [{"capability": "multifd"}]
+            if command == "migrate-set-capabilities":
+                chosen.extend(arguments["capabilities"])
+            return super().execute(command, arguments)
+
+    qemu = MultifdQemu(lambda _: {"status": "completed"})
+    assert ("multifd" in offered_capabilities(qemu, Limits(speed=mib << 20))) == is_parallel
+    send(qemu, speed=mib << 20)
+    assert chosen == [{"capability": "multifd", "state": is_parallel}]
