@@ -57,6 +57,13 @@ def test_start_that_fails_without_quorum_can_be_undone_by_the_recovery() -> None
     assert any("target: start <- target without quorum" in line for line in world.log)
 
 
+def test_returned_container_starts_whenever_the_source_loses_quorum() -> None:
+    faults = {1: "target cannot start it"}
+    outcome(returned := World(faults=dict(faults)))
+    for moment in range(2, returned.now + 1):
+        assert outcome(World(faults=faults | {moment: "source without quorum"}, lasts=5)) == "runs on source"
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 def test_one_fault_at_every_moment_needs_no_administrator(fault: str) -> None:
     off = {f"off on {fault.split()[0]}"} if "power" in fault else set()
