@@ -195,13 +195,13 @@ def store_server(world, text):
 
 
 @pytest.mark.parametrize("key", ["server1", "server2"])
-def test_new_server_must_be_an_address(world, key):
-    for text in (f"ldap://{HOST}", f" LDAPS://{HOST}", f"{HOST}:389", "ldapi://x", "a b", "[::1"):
+def test_new_server_must_not_contradict_the_mode(world, key):
+    for text in (f"ldap://{HOST}", f" LDAP://{HOST}", "ldapi://x", "a b", "[::1"):
         with pytest.raises(ApiError) as refused:
-            change_realm(world, **{key: text})
+            change_realm(world, mode="ldaps", **{key: text})
         assert "host name or an IP address" in refused.value.errors[key]
-    for text in ("::1", "DC_1.example.test."):
-        change_realm(world, **{key: text})
+    for text in ("::1", "DC_1.example.test.", f"ldaps://{HOST}", f"{HOST}:636"):
+        change_realm(world, mode="ldaps", **{key: text})
 
 
 @pytest.mark.parametrize(

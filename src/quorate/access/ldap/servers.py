@@ -1,7 +1,6 @@
 """Where and how to connect for a realm's ``server1`` or ``server2``. Pure.
 
-The API accepts only addresses, but ``domains.cfg`` may hold URLs. ``ldap3`` must not see those: it lets their
-scheme override the TLS that it was asked for.
+A server may be a URL. ``ldap3`` must not see that: it lets the scheme override the TLS that it was asked for.
 """
 
 from __future__ import annotations
@@ -32,6 +31,14 @@ def is_address(server: str) -> bool:
     except ValueError:
         return re.fullmatch(r"[\w.-]+", server) is not None
     return True
+
+
+def is_acceptable(realm: LdapRealm, server: str) -> bool:
+    """Return whether the API takes this server: an address, or a URL that 0.4 already used safely."""
+    try:
+        return is_address(server) or parse_endpoint(realm, server).mode in (realm.mode, "ldaps")
+    except LdapError:
+        return False
 
 
 def parse_endpoint(realm: LdapRealm, server: str) -> Endpoint:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from dataclasses import replace
 from typing import Final
 
@@ -11,7 +12,7 @@ from quorate.access.directory import directory_of
 from quorate.access.domains import BUILTIN, TFA, Realm
 from quorate.access.ldap.bind_password import read_bind_password, write_bind_password
 from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
-from quorate.access.ldap.servers import ONLY_ADDRESS, SERVER_KEYS, is_address
+from quorate.access.ldap.servers import ONLY_ADDRESS, SERVER_KEYS, is_acceptable
 from quorate.access.store import DOMAINS, change_domains
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import failing
@@ -217,8 +218,7 @@ def _check_directory(
     """Try the new settings before they are saved, and without a lock. ``password`` None: the stored one."""
     if password and {"\r", "\n"} & {*password}:
         raise ApiError(400, VERIFICATION_FAILED, {"password": "must be one line"})
-    if wrong := [key for key in SERVER_KEYS if key in options and not is_address(str(options[key]).strip())]:
-        raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(wrong, ONLY_ADDRESS))
+    _check_servers(name, realm, options)
     if realm.type not in LDAP_TYPES:
         if password or is_wanted:
             key = "password" if password else "check-connection"
@@ -231,6 +231,14 @@ def _check_directory(
         with raising(lambda text: ApiError(500, f"nothing was saved: {text}"), LdapError):
             known = read_bind_password(ctx.settings, name) if password is None else password
             check_connection(LdapRealm(name, realm), known)
+
+
+def _check_servers(name: str, realm: Realm, options: Mapping[str, object]) -> None:
+    changed = deepcopy(realm)
+    _set({name: changed}, name, {key: options[key] for key in ("mode", "secure") if key in options})
+    servers = {key: str(options[key]).strip() for key in SERVER_KEYS if key in options}
+    if wrong := [key for key, text in servers.items() if not is_acceptable(LdapRealm(name, changed), text)]:
+        raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(wrong, ONLY_ADDRESS))
 
 
 def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> None:
