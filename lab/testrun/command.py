@@ -41,7 +41,8 @@ def main(argv: Sequence[str]) -> int:
         return 0
     if options.status:
         return _print_status()
-    chosen = _choose(plan, options)  # refuses a typo before the set-up
+    offered = _choose(plan, options)  # refuses a typo before the set-up
+    chosen = _named(plan, offered, options.only) if options.only else offered
     if options.list:
         for job in times.with_expected_times(ROOT, chosen):
             print(f"{job.expected:6.0f} s  {job.name}")
@@ -59,7 +60,13 @@ def main(argv: Sequence[str]) -> int:
     limits = {"workers": options.jobs, "minutes": options.minutes}
     if is_recorded and clone:
         return complete.run_in_copy(
-            ROOT, Path(clone), chosen, restart=options.restart, failed=options.failed, **limits
+            ROOT,
+            Path(clone),
+            offered,
+            only=chosen if options.only else (),
+            restart=options.restart,
+            failed=options.failed,
+            **limits,
         )
     outcomes = runs.run(ROOT, chosen, **limits)
     page = (ROOT / "docs/guarantees.md").read_text()
@@ -89,24 +96,23 @@ def _choose(plan: Plan, options: argparse.Namespace) -> list[Job]:
         chosen = jobs.shards(
             plan, map(plan.shard, dict.fromkeys(options.shard)), options.release or own_suite()
         )
-    elif options.only:
-        chosen = _named(plan, options.only)
     elif options.regular is not None:
         chosen = jobs.regular(plan)
+    elif options.ci:
+        chosen = jobs.ci(plan)
     else:
-        chosen = jobs.ci(plan) if options.ci else jobs.default(plan)
+        chosen = jobs.every(plan) if options.only else jobs.default(plan)
     return [replace(job, seed=seed) for job in chosen]
 
 
-def _named(plan: Plan, patterns: Sequence[str]) -> list[Job]:
+def _named(plan: Plan, offered: Sequence[Job], patterns: Sequence[str]) -> list[Job]:
     """Prefer the complete run's jobs, so that a wildcard does not select the same tests twice."""
     chosen: list[Job] = []
-    groups = (jobs.complete(plan), jobs.every(plan))
+    preferred = {job.name for job in jobs.complete(plan)}
     for pattern in patterns:
-        preferred, others = ([job for job in group if matches(pattern, job.name)] for group in groups)
-        if not others:
+        if not (matching := [job for job in offered if matches(pattern, job.name)]):
             raise LabError(f"No job is named {pattern!r}. To list them: ./dev test --all --list")
-        chosen += preferred or others
+        chosen += [job for job in matching if job.name in preferred] or matching
     return list(dict.fromkeys(chosen))
 
 
@@ -142,9 +148,9 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
     mode("--search", const=SEARCH_MINUTES, help=f"try new random seeds ({SEARCH_MINUTES} minutes)", **timed)
     mode("--ci", action="store_true", help="run what CI runs after ./dev test")
     mode("--shard", help="run these shards of tests/shards.toml", **names)
-    mode("--only", help="run these jobs; * stands for any text", **names)
     mode("--regular", const=math.inf, help="run the regular tier", **timed)
     mode("--record-times", action="store_true", help=f"update {times.RECORD} from the last runs")
+    parser.add_argument("--only", help="run only these jobs; * stands for any text", **names)
     parser.add_argument("--list", action="store_true", help="list the jobs instead of running them")
     parser.add_argument("--release", choices=list(RELEASES), help="the Debian release of the shards' nodes")
     parser.add_argument(

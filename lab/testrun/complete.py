@@ -78,20 +78,21 @@ def run_in_copy(
     *,
     workers: int,
     minutes: float,
+    only: Sequence[Job] = (),
     restart: bool = False,
     failed: bool = False,
 ) -> int:
     """Run the jobs that have no result yet, or the ``failed`` ones, and record each outcome in the clone.
 
-    Return 0 if no job fails, and all have run unless ``minutes`` is a limit. Raises LabError.
+    Return 0 if no job fails, and all have run unless ``minutes`` or ``only`` limits them. Raises LabError.
     """
-    commit, by_name = _git(copy, "rev-parse", "HEAD"), {job.name: job for job in jobs}
+    commit, known = _git(copy, "rev-parse", "HEAD"), {job.name for job in jobs}
     recorded = None if restart else Verdict.load(clone)
     if failed and not recorded:
         raise LabError(f"Cannot repeat the failed jobs: there is no {FILE}. Run ./dev test --all first.")
-    verdict = recorded if recorded and (failed or recorded.commit == commit) else Verdict.new(commit, by_name)
+    verdict = recorded if recorded and (failed or recorded.commit == commit) else Verdict.new(commit, known)
     names = verdict.failing() if failed else verdict.pending()
-    for name in sorted(set(names) - by_name.keys()):
+    for name in sorted(set(names) - known):
         print(f"NOT RUN, because this commit or this machine's release has no such job: {name}")
     began = time.monotonic() - verdict.seconds
 
@@ -103,9 +104,9 @@ def run_in_copy(
         times.save_measurement(clone, outcome)
 
     verdict.save(clone)
-    runs.run(copy, [by_name[name] for name in names if name in by_name], workers, minutes, save)
+    runs.run(copy, [job for job in only or jobs if job.name in names], workers, minutes, save)
     verdict.show()
-    return int(bool(verdict.failing() or (verdict.pending() and minutes == math.inf)))
+    return int(bool(verdict.failing() or (verdict.pending() and minutes == math.inf and not only)))
 
 
 def _git(directory: Path, *argv: str) -> str:

@@ -118,6 +118,12 @@ def test_complete_run_resumes_its_commit_in_another_clone_and_keeps_failures_on_
     assert "KVM does not run the checking guest):\n    tests/lab/test_a.py::test_regular" in shown
 
 
+def test_part_of_a_complete_run_leaves_the_other_jobs_pending(repo):
+    assert repo.run_all(only=jobs.core(read_plan(repo.root))) == 0
+    assert repo.ran() == ["test_core 0"]
+    assert len(Verdict.load(repo.root).pending()) == 3
+
+
 def test_finished_record_stands_until_more_than_the_record_changes(repo):
     tested = repo.commit({"src": ""})
     Verdict.new(tested, []).save(repo.root)
