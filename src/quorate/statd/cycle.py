@@ -129,14 +129,15 @@ class Cycle:
         ):
             if stopped():
                 return
-            self._try(name, step)
+            self._try(name, step, stopped)
 
-    def _try(self, name: str, step: Callable[[], None]) -> None:
+    def _try(self, name: str, step: Callable[[], None], stopped: Callable[[], bool] = lambda: False) -> None:
         try:
             step()
         except FAILURES as error:
             # A file system that is not there says so itself, and is often just being restarted.
-            self._failures.began(name, error, warn=not is_disconnect(error))
+            # systemd sends its SIGTERM to the programs that a step runs, too.
+            self._failures.began(name, error, warn=not (is_disconnect(error) or stopped()))
         else:
             self._failures.ended(name)
 

@@ -203,6 +203,23 @@ def test_a_stop_ends_the_round(settings: Settings, told: Told) -> None:
     assert told.calls == ["rrd/pve2-node/n1"]
 
 
+@pytest.mark.parametrize(("is_stopping", "levels"), [(False, ["WARNING"]), (True, [])])
+def test_killed_helper_is_no_warning_if_the_daemon_is_stopping_too(
+    settings, told, caplog, is_stopping, levels
+):
+    cycle, stop = make(settings, told), threading.Event()
+
+    def killed():
+        if is_stopping:
+            stop.set()
+        raise OSError("got signal 15")
+
+    cycle._publish_qemu_support = killed
+    with caplog.at_level(logging.WARNING):
+        cycle.run(1, 1, stop.is_set)
+    assert [record.levelname for record in caplog.records if "signal 15" in record.message] == levels
+
+
 class Stop(threading.Event):
     """Time passes when somebody waits for it."""
 
