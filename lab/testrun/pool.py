@@ -36,6 +36,8 @@ POLL_SECONDS = 0.2
 REMINDER_SECONDS = 120
 SILENCE_SECONDS = 1800
 """A job hangs if it prints nothing for this long plus twice its recorded time."""
+EMULATED_SILENCE_SECONDS = 5400
+"""The same for a job that may first have to build a disk image and compile ZFS."""
 CLEANUP_SECONDS = 60
 """How long an interrupted pytest may take to stop its labs."""
 
@@ -160,7 +162,8 @@ class _Running:
     def hangs(self) -> bool:
         if (printed := self._log.stat().st_size) != self._printed:
             self._printed, self._progressed = printed, time.monotonic()
-        return time.monotonic() > self._progressed + SILENCE_SECONDS + 2 * self.job.expected
+        silence = EMULATED_SILENCE_SECONDS if self.job.emulated else SILENCE_SECONDS
+        return time.monotonic() > self._progressed + silence + 2 * self.job.expected
 
     def finish(self) -> Outcome:
         """Kill what the process has left behind, and return its outcome."""

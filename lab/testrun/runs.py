@@ -69,7 +69,8 @@ def _print_outcome(number: str, outcome: Outcome) -> None:
 def _causes(log: str) -> list[str]:
     """Return the first error's place and first lines, which a long message pushes out of the log's end."""
     places = re.findall(r"^tests/\S+\.py:\d+: \S.*", log, re.MULTILINE)
-    return [line[:200] for line in places[:2] + re.findall(r"^E  .*", log, re.MULTILINE)[:5]]
+    errors = re.findall(r"^E  +\S.*|(?<=did not announce:\n).*", log, re.MULTILINE)
+    return [line[:200] for line in dict.fromkeys(places[:2] + errors[:5])]
 
 
 def _print_summary(outcomes: Sequence[Outcome], seconds: float) -> None:
