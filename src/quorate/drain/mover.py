@@ -16,7 +16,7 @@ from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resour
 from quorate.config.availability.ha_commands import command_lines
 from quorate.config.availability.ha_state import MOVING, ManagerStatus
 from quorate.guests.core.local import local_guests, managed_guests
-from quorate.guests.core.startup import MAX_SECONDS, LocalGuest, stop_limit
+from quorate.guests.core.startup import MAX_SECONDS, LocalGuest, graceful_stop_limit
 from quorate.guests.migration.shutdown_policy import NOT_KILLED
 from quorate.guests.workflows.cluster_actions import Action, act_on_guest, run_action
 from quorate.ha.requests import maintenance_line, move_line
@@ -118,7 +118,9 @@ class Mover:
 
         HA would kill it, so call `ignore_in_ha` first.
         """
-        self._power(Action.SHUTDOWN, vmids, lambda guest: {"timeout": stop_limit(guest, SHUTDOWN_SECONDS)})
+        self._power(
+            Action.SHUTDOWN, vmids, lambda guest: {"timeout": graceful_stop_limit(guest, SHUTDOWN_SECONDS)}
+        )
 
     def start(self, vmids: Collection[int]) -> None:
         self._power(Action.START, vmids, lambda _: {})
@@ -148,7 +150,9 @@ class Mover:
         host = self._host
         for guest in local_guests(host.cfs, node, host.out.warning):
             if guest.vmid == vmid and self.is_container_running(node, vmid):
-                self._pct(node, "shutdown", vmid, "--timeout", str(stop_limit(guest, SHUTDOWN_SECONDS)))
+                self._pct(
+                    node, "shutdown", vmid, "--timeout", str(graceful_stop_limit(guest, SHUTDOWN_SECONDS))
+                )
         try:
             self._pct(node, "migrate", vmid, host.node)
         except ClusterError as err:

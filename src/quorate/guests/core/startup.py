@@ -116,6 +116,11 @@ def stop_limit(guest: LocalGuest, timeout: int) -> int:
     return timeout if guest.startup.down is None else min(guest.startup.down, MAX_SECONDS)
 
 
+def graceful_stop_limit(guest: LocalGuest, timeout: int) -> int:
+    """Return `stop_limit` for a shutdown that never kills. ``down=0`` could only fail, so it is ignored."""
+    return stop_limit(guest, timeout) or timeout
+
+
 def worker_count(asked: int | None, configured: int | None, processors: int) -> int:
     """Return how many guests are handled in parallel."""
     return asked or configured or min(max(processors - 1, 1), MAX_DEFAULT_WORKERS)

@@ -12,7 +12,7 @@ from quorate.cfs.maintenance import read_drains
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.local import local_guests
-from quorate.guests.core.startup import stop_limit
+from quorate.guests.core.startup import graceful_stop_limit
 from quorate.guests.lxc.run import control
 from quorate.guests.lxc.run.runtime import RunFiles
 from quorate.guests.lxc.run.unit import ShutdownTimeoutError
@@ -33,7 +33,7 @@ def prepare_shutdown(host: Host, vmid: int, options: MigrationOptions, default: 
     if options.timeout is not None:
         return options.timeout
     guests = local_guests(host.cfs, host.node, lambda _: None) if is_spared(host, vmid) else []
-    return next((stop_limit(guest, default) for guest in guests if guest.vmid == vmid), default)
+    return next((graceful_stop_limit(guest, default) for guest in guests if guest.vmid == vmid), default)
 
 
 def is_spared(host: Host, vmid: int) -> bool:
