@@ -40,14 +40,16 @@ def check_realms(host: Host) -> list[Trouble]:
 
 
 def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
-    with suppress(LdapError):  # then no login gets as far as sending a password
-        if realm.mode == "ldap" or not realm.verifies:
-            how = "without encryption" if realm.mode == "ldap" else "without verifying the server"
-            mode = " --mode ldaps" * (realm.mode == "ldap")
-            command = (
-                f"pveum realm modify {realm.name}{mode} --verify 1 --check-connection 1  # or add --capath"
-            )
-            yield Trouble(Kind.REALM_INSECURE, f"realm '{realm.name}' connects {how}", (command,), CLUSTER)
+    modes = set()
+    for server in filter(None, map(realm.get, SERVER_KEYS)):
+        with suppress(LdapError):  # then no password is sent to this server
+            modes.add(parse_endpoint(realm, server).mode)
+    is_plain = "ldap" in modes
+    if is_plain or (modes and not realm.verifies):
+        how = "without encryption" if is_plain else "without verifying the server"
+        mode = " --mode ldaps" * is_plain
+        command = f"pveum realm modify {realm.name}{mode} --verify 1 --check-connection 1  # or add --capath"
+        yield Trouble(Kind.REALM_INSECURE, f"realm '{realm.name}' connects {how}", (command,), CLUSTER)
 
 
 def _invalid_servers(realm: LdapRealm) -> Iterator[Trouble]:
