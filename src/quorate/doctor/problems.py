@@ -700,8 +700,9 @@ class Kind(Enum):
         _WARNING,
         "a synced name occurs twice in the directory",
         (
-            "Such a user is not updated. Such a group gets no new members, and keeps a member as long as any"
-            " group of that name lists the user."
+            "Such a user keeps the account, but a sync of groups removes the user from the synced groups."
+            " Such a group gets no new members, and keeps a member as long as any group of that name lists"
+            " the user."
         ),
     )
     REALM_SYNC_FAILED = (

@@ -140,3 +140,13 @@ def test_ranges_of_members_are_read_to_their_end(monkeypatch, is_cut):
             client.all_values(Entry("g", first), "member")
     else:
         assert client.all_values(Entry("g", first), "member") == [b"a", b"b", b"c"]
+
+
+def test_duplicate_user_leaves_synced_groups_and_keeps_the_account():
+    twin = Entry("uid=old,ou=b,dc=x", {"uid": [b"old"]})
+    config, _ = merged(
+        "acl;entry", Listing([person("ann"), person("old"), twin], [team("ops", "ann", "old")])
+    )
+    assert [name for name, group in config.groups.items() if "old@corp" in group.users] == ["local"]
+    assert "old@corp" in config.users
+    assert "old@corp!tk" in config.tokens
