@@ -18,6 +18,7 @@ from typing import Final
 
 from quorate.access.directory import AuthenticationError
 from quorate.api.pveproxy.changes import ACCESS, CONFIG, EVERYTHING, Change, Snapshot, compare
+from quorate.api.pveproxy.tokens import TOKEN_SECONDS
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 from quorate.schema import ApiError
@@ -86,7 +87,8 @@ class Hub:
                 self._ready = asyncio.Event()
                 self._watching = asyncio.get_running_loop().create_task(self._watch())
             topics = await asyncio.to_thread(authorize)
-            checked = time.monotonic()
+            # A revoked secret may still be cached, now and after each access change: recheck once it is not.
+            due = time.monotonic() + min(TOKEN_SECONDS, AUTHORIZE_SECONDS)
             # Whoever reads everything once after the greeting misses nothing.
             await self._ready.wait()
             seen = self._position(last_id)
@@ -98,9 +100,9 @@ class Hub:
                     yield _event(EVERYTHING.only(topics), self._id(seen))
             while not self._closed:
                 change, seen = self._since(seen)
-                if ACCESS in change.topics or time.monotonic() - checked > AUTHORIZE_SECONDS:
+                if ACCESS in change.topics or time.monotonic() > due:
                     topics = await asyncio.to_thread(authorize)
-                    checked = time.monotonic()
+                    due = time.monotonic() + (TOKEN_SECONDS if ACCESS in change.topics else AUTHORIZE_SECONDS)
                     if not change:
                         continue  # something may have come in the meantime
                 if told := change.only(topics):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable, Coroutine
+from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +15,7 @@ from quorate.access.directory import AuthenticationError
 from quorate.api.pveproxy import events
 from quorate.api.pveproxy.changes import EVERYTHING, TOPICS, Change, Snapshot, compare
 from quorate.api.pveproxy.events import Hub
+from quorate.api.pveproxy.tokens import TOKEN_SECONDS
 from quorate.ipc.shared import Changes
 from quorate.schema import ApiError
 
@@ -193,5 +196,25 @@ def test_there_are_only_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
         await anext(world.listen(client="other"))
         world.hub.close()
         assert [piece async for piece in stream] == []
+
+    _run(test)
+
+
+@pytest.mark.parametrize("is_open", [True, False], ids=["revoked while open", "revoked just before"])
+def test_stream_ends_when_a_revoked_secret_leaves_the_cache(monkeypatch, is_open):
+    clock = SimpleNamespace(monotonic=lambda: 0, time_ns=lambda: 0)
+    monkeypatch.setattr(events, "time", clock)
+
+    async def test(world):
+        stream = world.listen()
+        await anext(stream)
+        if is_open:
+            clock.monotonic = lambda: 100
+            world.now = _snapshot({"user.cfg": 2})
+            await anext(stream)  # the cache still accepts the secret
+        world.gone = True
+        clock.monotonic = lambda: 100 * is_open + TOKEN_SECONDS + 1
+        world.now = replace(world.now, newest=(9, 9))
+        assert await anext(stream, None) is None
 
     _run(test)
