@@ -41,14 +41,19 @@ def verify_console(
     require_privileges(directory, auth_id, normal, privileges)
 
 
-def require_rights(directory: Directory, auth_id: str, path: str, privileges: Sequence[str]) -> None:
+def require_rights(
+    directory: Directory, auth_id: str, path: str, privileges: Sequence[str], token_digest: str = ""
+) -> None:
     """Raise `AuthenticationError` unless the account is active and has all the privileges on the path.
 
+    With ``token_digest``, the API token must also still have that secret.
     Checks no ticket. Raises `KeyFileError` or OSError if the cluster file system is unavailable.
     """
     directory.keys.require()
     try:
         directory.check_account(auth_id)
+        if token_digest:
+            directory.check_token_digest(auth_id, token_digest)
         require_privileges(directory, auth_id, path, privileges)
     except AuthenticationError:
         # The file system may have gone away since the first check, which also makes users unknown.

@@ -15,7 +15,7 @@ from quorate.access import permissions
 from quorate.access.domains import Realm, parse_domains
 from quorate.access.keys import CachedFile, TicketKeys
 from quorate.access.permissions import AccountError
-from quorate.access.secrets import parse_token_secrets, token_matches
+from quorate.access.secrets import parse_token_secrets, token_digest, token_matches
 from quorate.access.tickets import DELETIONS, TicketError, issue_time, parse_deletions
 from quorate.access.users import UserConfig, parse_user_config, split_token
 from quorate.base.errors import QuorateError, raising
@@ -99,13 +99,21 @@ class Directory:
         if not mark or split_token(token_id)[1] is None:
             raise AuthenticationError("malformed API token")
         self.check_account(token_id)
-        try:
-            secrets = self._tokens.get()[0]
-        except FileNotFoundError:
-            secrets = {}
-        if not token_matches(secrets, token_id, value):
+        if not token_matches(self._token_secrets(), token_id, value):
             raise AuthenticationError("invalid token value!")
         return token_id
+
+    def check_token_digest(self, token_id: str, digest: str) -> None:
+        """Raise `AuthenticationError` unless the token still has the secret with this digest. Needs root."""
+        secret = self._token_secrets().get(token_id)
+        if secret is None or token_digest(f"{token_id}={secret}") != digest:
+            raise AuthenticationError(f"the secret of API token '{token_id}' was revoked")
+
+    def _token_secrets(self) -> dict[str, str]:
+        try:
+            return self._tokens.get()[0]
+        except FileNotFoundError:
+            return {}
 
     def _parse_users(self, data: bytes) -> UserConfig:
         config, warnings = parse_user_config(decode(data))

@@ -5,6 +5,7 @@ Parsing, changing single lines, and comparing in constant time.
 
 from __future__ import annotations
 
+import hashlib
 import hmac
 import logging
 import re
@@ -63,6 +64,11 @@ def parse_token_secrets(text: str) -> dict[str, str]:
             continue
         found[match[1]] = match[2]
     return found
+
+
+def token_digest(credential: str) -> str:
+    """Return a value that identifies ``ID=SECRET``, and cannot be used to authenticate."""
+    return hashlib.sha256(credential.encode(errors="surrogatepass")).hexdigest()
 
 
 def token_matches(stored: dict[str, str], token_id: str, value: str) -> bool:

@@ -19,8 +19,9 @@ from quorate.base.process.title import set_process_name
 from quorate.base.settings import CONSOLE_PORTS, Settings
 from quorate.console.command import environment
 from quorate.console.protocol import Login
-from quorate.console.server import ConsoleError, serve
+from quorate.console.server import REVOKED, ConsoleError, serve
 from quorate.console.terminal import Terminal
+from quorate.console.watch import Refusal
 from quorate.tasks import Upid, start_worker
 
 TASK_TYPE: Final = "vncshell"
@@ -46,10 +47,12 @@ def open_console(
     *,
     privilege: str = PRIVILEGE,
     task: tuple[str, str] = (TASK_TYPE, ""),
+    token_digest: str = "",
 ) -> Console:
     """Have ``argv`` run for ``user`` on a terminal once he comes to the port with the ticket.
 
     ``path`` and ``privilege`` are his right to it; ``task``: type and ID. The port listens when this returns.
+    The console closes when the API token secret with ``token_digest`` is revoked.
     Needs root, and a process with one thread. Raises `ConsoleError` without a free port, `TaskError` and
     `KeyFileError`.
     """
@@ -58,15 +61,16 @@ def open_console(
         right = (path, privilege)
         ticket = directory_of(settings).keys.console_ticket(user, path, port)
         _check(settings, Login(user, ticket), right, port, "tickets for consoles would not be accepted")
-        work = partial(_work, settings, listening, Login(user, ticket), right, port, list(argv))
+        refusal = partial(why_revoked, settings, user, path, privilege, token_digest)
+        work = partial(_work, settings, listening, Login(user, ticket), right, port, refusal, list(argv))
         upid = start_worker(*task, user, work, settings, keep=(listening.fileno(),))
     return Console(user, ticket, port, upid)
 
 
-def why_revoked(settings: Settings, user: str, path: str, privilege: str) -> str | None:
+def why_revoked(settings: Settings, user: str, path: str, privilege: str, token_digest: str) -> str | None:
     """Return why the user may no longer use a console; None if the user may, or if that is unknown."""
     try:
-        require_rights(directory_of(settings), user, path, [privilege])
+        require_rights(directory_of(settings), user, path, [privilege], token_digest)
     except AuthenticationError as err:
         return str(err)
     except (KeyFileError, OSError):
@@ -80,6 +84,7 @@ def _work(
     wanted: Login,
     right: tuple[str, str],
     port: int,
+    refusal: Refusal,
     argv: list[str],
     upid: Upid,
 ) -> None:
@@ -90,9 +95,10 @@ def _work(
         if not hmac.compare_digest(shown, made):
             raise ConsoleError("the client's ticket is for another console")
         _check(settings, login, right, port, "the client's ticket was refused")
+        if reason := refusal():
+            raise ConsoleError(f"{REVOKED}: {reason}")
         print(f"{wanted.user} is here: {shlex.join(argv)}", flush=True)
 
-    refusal = partial(why_revoked, settings, wanted.user, *right)
     set_process_name(PROCESS_NAME)
     syslog.syslog(syslog.LOG_INFO, f"starting {PROCESS_NAME} {upid}")
     print(f"waiting for {wanted.user} at port {port}", flush=True)

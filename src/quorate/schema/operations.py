@@ -31,6 +31,8 @@ class Context:
     """The file is no longer than this."""
     request_host: str = ""
     """The request's Host header, for a privileged operation."""
+    token_digest: str = field(default="", repr=False)
+    """Identifies the API token secret that authenticated a privileged operation; empty for other callers."""
 
 
 Permission = Rule

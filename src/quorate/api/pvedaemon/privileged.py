@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.access.directory import AuthenticationError, directory_of
+from quorate.access.secrets import token_digest
 from quorate.api.dispatch import calls
 from quorate.api.dispatch.files import form_head, with_form
 from quorate.api.dispatch.gate import Answered, Gate, Run
@@ -38,7 +39,7 @@ def make_work(settings: Settings, router: Router, node: str) -> Work:
     def work(job: Job) -> Job:
         operation = router.find(job["method"], job["path"])
         context = Context(settings=settings, user=job["user"], node=node, client_ip=job["client_ip"])
-        context = replace(context, request_host=job.get("host", ""))
+        context = replace(context, request_host=job.get("host", ""), token_digest=job.get("token_digest", ""))
         parameters = job["parameters"]
         try:
             if BODY in job:
@@ -94,6 +95,7 @@ class Privileged:
         return Outcome(await self._run(decision, request), decision.user)
 
     async def _run(self, run: Run, request: Request) -> Answer:
+        token = credentials(request.headers).token
         job: Job = {
             "method": run.operation.method,
             "path": run.operation.path,
@@ -101,6 +103,8 @@ class Privileged:
             "user": run.user,
             "client_ip": request.client_ip,
             "host": request.headers.get("host", ""),
+            # From the request: the stored secret may change while the call is queued.
+            "token_digest": token_digest(token) if token and run.user else "",
             **form_head(request),
         }
         try:

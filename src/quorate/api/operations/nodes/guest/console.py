@@ -32,7 +32,13 @@ def open_terminal(ctx: Context, node: str, vmid: str, argv: list[str]) -> dict[s
     if node != ctx.node:
         argv = member_terminal(ssh_to(ctx, node), argv)
     console = open_console(
-        ctx.settings, ctx.user, f"/vms/{vmid}", argv, privilege=PRIVILEGE, task=(TASK, vmid)
+        ctx.settings,
+        ctx.user,
+        f"/vms/{vmid}",
+        argv,
+        privilege=PRIVILEGE,
+        task=(TASK, vmid),
+        token_digest=ctx.token_digest,
     )
     return {**console._asdict(), "upid": str(console.upid)}
 

@@ -42,7 +42,9 @@ def _display(
     if node != ctx.node:
         ssh = ssh_to(ctx, node)
         argv = [*ssh[:-1], "-T", "-o", "SendEnv=LC_*", ssh[-1], "--", *argv]
-    opened = open_display(ctx.settings, ctx.user, f"/vms/{vmid}", argv, (TASK, vmid))
+    opened = open_display(
+        ctx.settings, ctx.user, f"/vms/{vmid}", argv, (TASK, vmid), token_digest=ctx.token_digest
+    )
     return {**opened._asdict(), "upid": str(opened.upid), "cert": _certificate(ctx)}
 
 
