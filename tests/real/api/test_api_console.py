@@ -215,22 +215,30 @@ def test_a_shell_does_not_outlive_the_right_to_it(
     assert b"42" in other.until(b"ready> ")
 
 
-def test_a_shell_does_not_outlive_its_token(host: ApiHost, root: Session) -> None:
+@pytest.mark.parametrize(
+    ("name", "old", "new", "reason"),
+    [
+        ("user.cfg", "token:carol@pve!full:0:0::\n", "", b"no such token 'full' for user 'carol@pve'"),
+        ("priv/token.cfg", TOKEN_SECRET, "regenerated", b"was revoked"),
+    ],
+    ids=["deleted", "regenerated"],
+)
+def test_a_shell_does_not_outlive_its_token(host, name, old, new, reason):
     token = {"Authorization": f"PVEAPIToken=carol@pve!full={TOKEN_SECRET}"}
     reply = host.api("POST", f"/nodes/{host.node}/termproxy", form={}, headers=token)
     query = f"port={reply.data['port']}&vncticket={quote(reply.data['ticket'], safe='')}"
     client = WebSocketClient(host.port, f"/api2/json/nodes/{host.node}/vncwebsocket?{query}", token)
-    users = host.settings.mountpoint / "user.cfg"
-    text = users.read_bytes()
+    path = host.settings.mountpoint / name
+    text, mode = path.read_bytes(), path.stat().st_mode & 0o777
     with client.socket:
         client.send(f"carol@pve!full:{reply.data['ticket']}\n".encode())
         client.until(b"ready> ")
-        host.put(users, text.replace(b"token:carol@pve!full:0:0::\n", b""), 0o640)
+        host.put(path, text.replace(old.encode(), new.encode()), mode)
         try:
-            client.until(b"no such token 'full' for user 'carol@pve'. ***")
+            client.until(reason + b". ***")
             assert client.closed() == 1000
         finally:
-            host.put(users, text, 0o640)
+            host.put(path, text, mode)
 
 
 def test_another_client_of_websockets(host: ApiHost, opened: Opener, root: Session) -> None:
