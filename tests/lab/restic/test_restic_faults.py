@@ -1,6 +1,7 @@
 """Faults of a repository give a clear error, and leave the guest and the earlier backups whole."""
 
 import base64
+import json
 import re
 
 import pytest
@@ -26,6 +27,7 @@ from tests.lab.restic.support_restic import (
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 PASSWORD_FILE = "/etc/pve/priv/storage/repo.restic-password"
+CACHE = "/var/cache/pve-manager/restic"
 UPLOADER = "$(pgrep -f '^restic backup --json')"
 
 
@@ -252,6 +254,77 @@ def test_every_reader_records_the_damage_that_it_meets(node, kind):
         sh(node, f"cp intact-pack {pack}; pvesm maintain {kind}")
         assert "is damaged" not in maintenance_status(node, kind)
     sh(node, f"pvesm remove {kind}")
+
+
+def test_damage_counts_under_each_name_of_the_repository(node):
+    add_repository(node, "one", "/srv/twice")
+    add_repository(node, "two", "/srv/twice/", "--prune-backups keep-last=1")
+    (vm := Vm(node, storage="two")).write_noise(0, 1)
+    first = vm.back_up()
+    pack = damage_largest_pack(node, "/srv/twice")
+    sh(node, f"pvesm verify-backup {first.replace('two:', 'one:')}", fails=True)
+    assert "nothing is pruned" in vm.sh("vzdump $id --storage two")
+    assert "is damaged" in protection(node, vm.vmid)["backup"]["text"]
+    sh(node, f"cp intact-pack {pack}; pvesm maintain two")
+    assert "is damaged" not in maintenance_status(node, "one")
+    sh(node, "pvesm remove one; pvesm remove two")
+
+
+def overwrite(path, offset=20):
+    return f"echo bad | dd of={path} bs=1 seek={offset} conv=notrunc"
+
+
+@pytest.mark.parametrize("kind", ["vm", "ct"])
+def test_cache_neither_hides_nor_prolongs_damage(node, kind):
+    add_repository(node, name := f"cached{kind}", root := f"/srv/{name}")
+    if kind == "vm":
+        volid, directory = Vm(node, storage=name).back_up(), "meta"
+        restore = f"qmrestore {volid} 993"
+    else:
+        Ct(node, 202).create("--start", "1").sh("mkdir -p /a/b/c; echo text > /a/b/c/file")
+        volid, directory = volid_in(sh(node, f"vzdump 202 --storage {name}")), "rootfs/a/b/c"
+        restore = f"pct restore 994 {volid} --storage local"
+    tool = f"{restic(root)} --no-lock"
+    [snapshot] = json.loads(sh(node, f"{tool} snapshots --json --tag quorate"))
+    tree = snapshot["tree"]
+    for part in directory.split("/"):
+        entries = json.loads(sh(node, f"{tool} -q cat blob {tree}"))["nodes"]
+        [tree] = [each["subtree"] for each in entries if each["name"] == part]
+    indexes = sh(node, f"ls {root}/index").split()
+    [(pack, offset)] = [
+        (f"{root}/data/{pack['id'][:2]}/{pack['id']}", blob["offset"])
+        for index in indexes
+        for pack in json.loads(sh(node, f"{tool} cat index {index}"))["packs"]
+        for blob in pack["blobs"]
+        if blob["id"] == tree
+    ]
+    sh(node, f"pvesm extractconfig {volid}; cp {pack} intact-pack; {overwrite(pack, offset + 20)}")
+    for command in ("verify-backup", "test-restore"):
+        assert "is damaged" in sh(node, f"pvesm {command} {volid}", fails=True)
+    if kind == "ct":
+        download = f"pvesm get-file {volid} /a - > download"
+        sh(node, f"{download}; find {CACHE}/{name}/node -type f -delete")
+        assert "is damaged" in sh(node, download, fails=True)
+
+    spoil = (
+        f"for f in $(find {CACHE}/{name} -type f | grep -E '/[0-9a-f]{{64}}$'); do {overwrite('$f')}; done"
+    )
+    sh(node, f"cp intact-pack {pack}; {spoil}; pvesm maintain {name}; {spoil}; {restore}")
+    sh(node, f"pvesm verify-backup {volid}")
+    assert "is damaged" not in maintenance_status(node, name)
+    sh(node, f"pvesm remove {name}")
+
+
+def test_corrupt_snapshot_file_is_damage(node):
+    add_repository(node, "torn", "/srv/torn")
+    volid = Vm(node, storage="torn").back_up()
+    record = sh(node, "ls -t /srv/torn/snapshots/*").split()[0]
+    sh(node, f"pvesm verify-backup {volid}; cp {record} intact; {overwrite(record)}")
+    assert "is damaged" in sh(node, f"pvesm verify-backup {volid}", fails=True)
+    assert "may be missing" in sh(node, f"find {CACHE}/torn -type f -delete; pvesm list torn 2>&1")
+    assert "is damaged" in maintenance_status(node, "torn")
+    assert "is damaged" in sh(node, "pvesm maintain torn", fails=True)
+    assert volid in sh(node, f"cp intact {record}; pvesm list torn; pvesm remove torn")
 
 
 def test_advice_of_health_keeps_the_backups_of_a_job(node):

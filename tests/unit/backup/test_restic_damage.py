@@ -14,7 +14,7 @@ from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.restic import repository as repositories
 from quorate.storage.backends.restic.process import Call, ResticError
-from quorate.storage.backends.restic.state import read_state, write_state
+from quorate.storage.backends.restic.state import hand_over_damage, read_state, write_state
 
 CORRUPT = "ignoring error for /src/f: ciphertext verification failed\nFatal: There were 2 errors\n"
 RETRY = "Load(<data/04304d7538>, 307250, 0) returned error, retrying after 552.330144ms: "
@@ -51,7 +51,7 @@ class World:
             raise ResticError("failed", call.what, 1)
         if "check" in call.arguments:
             self.during_check()
-        return b"[]"
+        return b'{"id": "a1"}' if "config" in call.arguments else b"[]"
 
     def fail_read(self, messages=CORRUPT):
         with pytest.raises(ResticError):
@@ -106,6 +106,43 @@ def test_read_without_quorum_reports_that_the_damage_is_not_recorded(world, monk
     world.repository.say = (lines := []).append
     world.fail_read()
     assert "pvesm maintain repo --verify-all 1" in lines[0]
+
+
+def add_damaged_storage(world, address="/repo", identity="a1", node="n1"):
+    sections = f"restic: repo\n\trepository /repo\n\nrestic: other\n\trepository {address}\n\tnodes {node}\n"
+    world.cfs.write("storage.cfg", sections.encode())
+    write_state(world.cfs, "other", RepositoryState(address=address, repository_id=identity, damage="x"))
+    world.repository.read_catalog()
+
+
+@pytest.mark.parametrize("identity", ["a1", ""])
+def test_damage_under_another_name_counts_until_all_data_is_verified(world, identity):
+    add_damaged_storage(world, identity=identity)
+    assert world.doubt()
+    world.maintain()
+    assert "--read-data-subset=1/1" in world.calls
+    assert not world.doubt()
+
+
+def test_damage_of_another_repository_at_the_same_path_does_not_count(world):
+    add_damaged_storage(world, identity="b2", node="n2")
+    assert not world.doubt()
+
+
+@pytest.mark.parametrize("location", [{"address": "/copy"}, {"node": "n2"}])
+def test_verifying_what_may_be_a_copy_clears_no_damage(world, location):
+    add_damaged_storage(world, **location)
+    with pytest.raises(BackupError, match="pvesm maintain other"):
+        world.maintain(verify_all=True)
+    assert world.doubt()
+    assert "prune" not in world.calls
+
+
+def test_damage_outlives_the_storage_that_met_it(world):
+    add_damaged_storage(world)
+    hand_over_damage(world.cfs, "other")
+    world.cfs.write("storage.cfg", b"")
+    assert world.doubt()
 
 
 def test_record_keeps_unknown_keys():

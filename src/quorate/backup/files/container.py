@@ -36,6 +36,8 @@ class ContainerBrowser:
         return self._list(path, with_children=False)[0]
 
     def write(self, path: Parts, entry: Entry, fd: int) -> None:
+        if not entry.is_leaf:
+            self._stored.check_directories(_in_snapshot(path))
         arguments = ["dump", "--no-lock", "--archive=tar", self._stored.backup.snapshot, _in_snapshot(path)]
         self._stored.repository.run(
             Call(f"read '{browser.shown(path)}'", arguments, consume=partial(write_all, fd))

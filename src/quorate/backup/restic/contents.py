@@ -11,10 +11,21 @@ from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restic.vm_restore import StoredVm
 from quorate.backup.vm.config import CONFIG_FILE
 from quorate.storage.backends.restic.process import Call, ResticError
+from quorate.storage.backends.restic.repository import Repository
 
 
 def read_config(stored: StoredBackup) -> bytes:
     return stored.file(CONFIG_FILE) if stored.is_vm else StoredContainer(stored).config
+
+
+def without_cache(stored: StoredBackup) -> StoredBackup:
+    """Return the backup as a new host would read it: restic caches snapshot files, index and trees."""
+    cached = stored.repository
+    repository = Repository(cached.host, cached.name, cached.storage)
+    repository.uses_cache, repository.say = False, cached.say
+    if (backup := repository.read_catalog(timeout=None).backups.get(stored.name)) is None:
+        raise DamagedArchiveError(f"'{stored}' is damaged or was deleted: its repository no longer lists it")
+    return StoredBackup(repository, backup)
 
 
 def verify(stored: StoredBackup, say: Callable[[str], None], bwlimit: int) -> None:
@@ -26,11 +37,13 @@ def verify(stored: StoredBackup, say: Callable[[str], None], bwlimit: int) -> No
         report(size := size + len(data))
 
     try:
+        stored = without_cache(stored)
         if stored.is_vm:
             saved = StoredVm(stored)
-            saved.write_disks(dict.fromkeys(saved.header.devices, lambda _: None), bwlimit, "--no-cache")
+            saved.write_disks(dict.fromkeys(saved.header.devices, lambda _: None), bwlimit)
         else:
-            arguments = ["dump", "--no-cache", f"--limit-download={bwlimit}", stored.backup.snapshot, "/"]
+            stored.check_directories("/")
+            arguments = ["dump", f"--limit-download={bwlimit}", stored.backup.snapshot, "/"]
             stored.repository.read(Call(f"read '{stored.name}'", arguments, consume=count))
     except ResticError as err:
         if err.is_damage:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from quorate.backup.errors import BackupError
@@ -12,8 +13,9 @@ from quorate.config.backup.repository import DEFAULT_VERIFY_DAYS, RepositoryStat
 from quorate.storage.backends.restic.catalog import Catalog
 from quorate.storage.backends.restic.process import Call, ResticError, summarize
 from quorate.storage.backends.restic.repository import Repository
-from quorate.storage.backends.restic.state import read_state, update_state
+from quorate.storage.backends.restic.state import read_aliases, read_record, update_state
 from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 from quorate.tasks import Upid, start_worker
 
 DAY: Final = 86400
@@ -46,6 +48,12 @@ def due_subsets(state: RepositoryState, days: int, now: int) -> range:
     return range(done + 1, min(days, done + max(1, round((now - state.maintained) / DAY))) + 1)
 
 
+def _clear_damage(before: RepositoryState, state: RepositoryState) -> RepositoryState:
+    """Keep damage that was met after ``before``."""
+    is_same = (state.failed_reads, state.damage_found) == (before.failed_reads, before.damage_found)
+    return state.without_damage() if is_same else state
+
+
 class _Maintenance:
     def __init__(self, repository: Repository, verify_all: bool) -> None:
         self._repository, self._host, self._verify_all = repository, repository.host, verify_all
@@ -56,7 +64,9 @@ class _Maintenance:
         repository.say, repository.lock_timeout = self._say, LOCK_TIMEOUT
         self._update(attempted=self._now)
         try:
+            repository.check_cache()
             catalog = repository.read_catalog()
+            repository.identify()  # it may have been created again
             for snapshot in catalog.unrecorded:
                 self._say(f"snapshot {snapshot[:8]} is incomplete or was changed: it stays, but is no backup")
             if not repository.is_append_only:
@@ -68,6 +78,11 @@ class _Maintenance:
                     "a read has met damage during the verification, so no space is freed:"
                     f" run 'pvesm maintain {repository.name}' again"
                 )
+            for name in self._damaged_aliases():
+                raise BackupError(
+                    f"storage '{name}' has met damage in this repository or in a copy of it,"
+                    f" so no space is freed: run 'pvesm maintain {name}'"
+                )
             if repository.is_append_only:
                 self._say("the repository is append-only: freeing space is left to its server")
             else:
@@ -78,7 +93,17 @@ class _Maintenance:
         self._update(maintained=self._now, error="")
 
     def _state(self) -> RepositoryState:
-        return read_state(self._host.cfs, self._repository.name)
+        return read_record(self._host.cfs, self._repository.name)
+
+    def _damaged_aliases(self) -> dict[str, RepositoryState]:
+        aliases = read_aliases(self._host.cfs, self._repository.name)
+        return {name: state for name, state in aliases.items() if state.damage}
+
+    def _reads_files_of(self, name: str, state: RepositoryState) -> bool:
+        """The same ID is not enough: an intact copy proves nothing about the original."""
+        address, storage = self._repository.connection.address, Storages(self._host).definitions().get(name)
+        is_reachable = bool(address.scheme) or (storage is not None and storage.covers(self._host.node))
+        return is_reachable and state.has_address(address.text)
 
     def _update(self, *, since: RepositoryState | None = None, **changes: Any) -> None:
         """``since``: change nothing if a read has met damage after that state."""
@@ -128,8 +153,14 @@ class _Maintenance:
     def _verify(self, catalog: Catalog) -> None:
         state = self._state()
         days = int(str(self._repository.storage.options.get("verify-days", DEFAULT_VERIFY_DAYS)))
-        if self._verify_all or state.damage:
-            self._check(subset := _ALL if self._verify_all else state.damaged_subset or _ALL, catalog, state)
+        aliases = {
+            name: each for name, each in self._damaged_aliases().items() if self._reads_files_of(name, each)
+        }
+        if self._verify_all or aliases or state.damage:
+            subset = _ALL if self._verify_all or aliases else state.damaged_subset or _ALL
+            self._check(subset, catalog, state)
+            for name, before in aliases.items():
+                update_state(self._host.cfs, name, partial(_clear_damage, before))
             progress = {"verified": self._now, "subsets_read": 0} if subset == _ALL else {}
             self._update(
                 since=state,

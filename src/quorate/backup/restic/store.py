@@ -16,7 +16,7 @@ from quorate.backup.archives.retention import Retention
 from quorate.backup.errors import BackupError
 from quorate.storage.archive_names import ArchiveName, parse_snapshot_name
 from quorate.storage.backends.restic.catalog import Backup
-from quorate.storage.backends.restic.process import Call
+from quorate.storage.backends.restic.process import Call, ResticError
 from quorate.storage.backends.restic.repository import Repository
 from quorate.storage.backends.restic.setup import read_state
 
@@ -107,6 +107,19 @@ class StoredBackup:
                 }
         except tarfile.TarError as err:
             raise BackupError(f"'{self}' has no directory '{META}': {err}") from err
+
+    def check_directories(self, path: str) -> None:
+        """Read the trees below ``path``: at a corrupt one, ``dump`` of restic 0.14 stops and succeeds."""
+        arguments = ["ls", "--no-lock", "--recursive", self.backup.snapshot, path]
+        what = f"read '{self.name}'"
+        try:
+            self.repository.run(Call(what, arguments, consume=lambda _: None))
+        except ResticError as err:
+            if "panic: " in err.messages:  # restic 0.18 crashes there, but its `stats` gives the reason
+                self.repository.run(
+                    Call(what, ["stats", "--no-lock", "--mode=raw-data", self.backup.snapshot])
+                )
+            raise
 
     def file(self, name: str) -> bytes:
         if name not in self.meta:

@@ -120,12 +120,15 @@ class _Test:
 
     def _restore(self, temporary: int) -> Guest:
         host, request, kind = self._host, self._request, self._request.name.kind
-        stored = read_stored_config(request.archive).current
+        archive = request.archive
+        if isinstance(archive, StoredBackup):
+            archive = repository_contents.without_cache(archive)
+        stored = read_stored_config(archive).current
         storage = request.storage or default_storage(kind, stored.values)
         texts = (stored.values[each.key] for each in _saved_volumes(kind, stored.values))
         with raising(BackupError, ValueError):
             sizes = [parse_size(properties(text, "file").get("size", "0")) for text in texts]
-        capacity.check_space(host, storage, request.archive, sizes)
+        capacity.check_space(host, storage, archive, sizes)
         config = ConfigStore(host, temporary, kind)
         with config.lock():
             lifecycle.reserve_vmid(config, lifecycle.RESTORE_TEST)
@@ -133,7 +136,7 @@ class _Test:
         copy = Copy(
             host=host,
             vmid=temporary,
-            archive=request.archive,
+            archive=archive,
             stored=stored,
             storage=storage,
             name=f"restore-test-{request.name.vmid}",

@@ -98,6 +98,8 @@ class RepositoryState:
     """The backups that the damage affects; empty if that is unknown."""
     failed_reads: int = 0
     """Reads that have met damage since the last verification. That damage may affect any backup."""
+    repository_id: str = ""
+    """restic's, which a copy of the repository's files has too; empty until it was read."""
     extra: dict[str, Any] = field(default_factory=dict)
     """The keys of later versions."""
 
@@ -109,6 +111,17 @@ class RepositoryState:
             damaged_subset="",
             failed_reads=self.failed_reads + 1,
         )
+
+    def without_damage(self) -> RepositoryState:
+        return replace(self, damage="", damage_found=0, damaged=[], damaged_subset="", failed_reads=0)
+
+    def has_address(self, address: str) -> bool:
+        return bool(address) and self.address.rstrip("/") == address.rstrip("/")
+
+    def may_share_repository(self, other: RepositoryState) -> bool:
+        if self.repository_id and other.repository_id:
+            return self.repository_id == other.repository_id
+        return self.has_address(other.address)
 
     def doubt(self, name: str, time: int) -> str | None:
         """Return why a backup may not restore. A new one reuses damaged data until that is repaired."""

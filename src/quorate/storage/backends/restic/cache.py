@@ -1,9 +1,12 @@
-"""Bounds restic's caches. It fetches again what is missing there, so any file may go. Raises OSError."""
+"""Bounds and checks restic's caches. It fetches again what is missing, so any file may go. Raises OSError."""
 
 from __future__ import annotations
 
+import hashlib
 import os
+import re
 import shutil
+import stat
 from collections.abc import Container, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +19,7 @@ MAX_BYTES: Final = 2 << 30
 """For each storage; an index takes about 50 bytes for each MiB of data."""
 MAX_SHARE: Final = 0.05
 """Of the file system, which is often a small root."""
+_CHUNK: Final = 1 << 20
 
 
 def trim_cache(settings: Settings, storage: str, limit: int | None = None) -> None:
@@ -35,10 +39,36 @@ def trim_cache(settings: Settings, storage: str, limit: int | None = None) -> No
                 os.unlink(path.name, dir_fd=directory)
 
 
+def evict_corrupt_files(settings: Settings, storage: str) -> bool:
+    """Delete the files whose name is not their SHA-256, which restic 0.14 keeps; return whether any were.
+
+    Safe while restic runs: it gives a file that name only once the file is complete.
+    """
+    root, has_evicted = settings.at(CACHE) / storage, False
+    for directory, path, _, _ in _files(root) if root.is_dir() else ():
+        with suppress(FileNotFoundError):
+            if re.fullmatch("[0-9a-f]{64}", path.name) and not _is_intact(directory, path.name):
+                has_evicted = True
+                os.unlink(path.name, dir_fd=directory)
+    return has_evicted
+
+
 def remove_other_caches(settings: Settings, storages: Container[str]) -> None:
     for path in settings.at(CACHE).glob("*"):
         if path.name not in storages:
             shutil.rmtree(path)
+
+
+def _is_intact(directory: int, name: str) -> bool:
+    status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+    if not stat.S_ISREG(status.st_mode) or status.st_size > MAX_BYTES:
+        return False
+    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME  # `trim_cache` goes by the last use
+    digest = hashlib.sha256()
+    with os.fdopen(os.open(name, flags, dir_fd=directory), "rb") as file:
+        for _ in range(0, status.st_size, _CHUNK):
+            digest.update(file.read(_CHUNK) or b"")
+    return digest.hexdigest() == name
 
 
 def _files(root: Path) -> Iterator[tuple[int, Path, float, int]]:

@@ -21,6 +21,11 @@ _ATTEMPTS: Final = 3
 """A broken connection also cuts a pack short, but not each time. A query gives up after as many."""
 
 
+def skips_corrupt_snapshot(messages: str) -> bool:
+    """Return whether a listing that succeeded has left out a snapshot whose file is corrupt."""
+    return any(_CORRUPT.search(line) and "retrying" not in line for line in messages.splitlines())
+
+
 def shows_damage(messages: str) -> bool:
     """Return whether a restic that failed has met corrupt, missing or truncated data."""
     loads = Counter(_MISSING_OR_SHORT_PACK.findall(messages))

@@ -102,6 +102,8 @@ class Call:
     """Seconds in total, for a call that somebody waits for. It also gives up after a few retries."""
     records_damage: bool = True
     """False if the caller does that itself."""
+    warn: Callable[[str], None] = lambda _messages: None
+    """Takes the standard error of a restic that has succeeded."""
 
 
 def execute(connection: Connection, call: Call, hostname: str, launch: Launch | None = None) -> bytes:
@@ -162,6 +164,7 @@ class _Follower:
                 server.serve()
             self._check()
         if status == 0:
+            self._call.warn(self._messages)
             return bytes(self._output)
         advice = next((text for sign, text in _ADVICE.items() if sign in self._messages), None)
         ending = (

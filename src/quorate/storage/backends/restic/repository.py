@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -14,11 +15,13 @@ from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.restic import locks
+from quorate.storage.backends.restic.cache import evict_corrupt_files
 from quorate.storage.backends.restic.catalog import RECORD_TAG, Backup, Catalog, parse_catalog
 from quorate.storage.backends.restic.connection import Connection
+from quorate.storage.backends.restic.damage import skips_corrupt_snapshot
 from quorate.storage.backends.restic.last_contact import record_contact
 from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, Launch, ResticError, execute
-from quorate.storage.backends.restic.state import update_state
+from quorate.storage.backends.restic.state import read_record, update_state
 from quorate.storage.names import StorageError, VolumeMissingError
 
 LOCK_TIMEOUT: Final = 60.0
@@ -35,6 +38,8 @@ class Repository:
         self.is_append_only = bool(storage.options.get("append-only"))
         self.lock_timeout = LOCK_TIMEOUT
         self.say: Callable[[str], None] = host.out.error
+        self.uses_cache = True
+        self._has_checked_cache = False
         self._backups: dict[str, Backup] | None = None
 
     @cached_property
@@ -69,6 +74,8 @@ class Repository:
 
     def read(self, call: Call, jail: tuple[Connection, Launch] | None = None) -> bytes:
         """Run a long read. A lock keeps a prune from moving the data, but is never waited for."""
+        if not self._has_checked_cache:  # such a read cannot be repeated
+            self.check_cache()
         if self._can_lock:
             try:
                 return self._execute(call, jail)
@@ -88,11 +95,35 @@ class Repository:
                 f" once /etc/pve is writable, run 'pvesm maintain {self.name} --verify-all 1'"
             )
 
-    def _execute(self, call: Call, jail: tuple[Connection, Launch] | None) -> bytes:
+    def check_cache(self) -> bool:
+        """Evict the corrupt files from this node's cache; return whether there were any."""
+        self._has_checked_cache = True
+        try:
+            return self.uses_cache and evict_corrupt_files(self.host.settings, self.name)
+        except OSError as err:
+            self.say(f"unable to check the cache of storage '{self.name}': {err}")
+            return False
+
+    def identify(self, timeout: float | None = QUERY_TIMEOUT) -> None:
+        """Record the repository's ID, by which its storages share their damage. Also raises CfsError."""
+        config = self.run(Call("read the repository's ID", ["cat", "config", "--no-lock"], timeout=timeout))
+        if (match := re.search(rb'"id": *"(\w+)"', config)) is None:
+            raise StorageError(f"'restic cat config' shows no ID for storage '{self.name}'")
+        identity = match[1].decode()
+        update_state(self.host.cfs, self.name, lambda state: replace(state, repository_id=identity))
+
+    def _execute(
+        self, call: Call, jail: tuple[Connection, Launch] | None, *, may_retry: bool = True
+    ) -> bytes:
         connection, launch = jail or (self.connection, None)
+        if not self.uses_cache:
+            call = replace(call, arguments=["--no-cache", *call.arguments])
         try:
             return execute(connection, call, locks.new_hostname(self.host), launch)
         except ResticError as err:
+            is_repeatable = may_retry and not (jail or call.consume or call.server)
+            if err.is_damage and self.check_cache() and is_repeatable:
+                return self._execute(call, jail, may_retry=False)
             if call.records_damage and err.is_damage:
                 # Without restic's messages: they name the guest's files, and auditors see the record
                 self.record_damage(f"a read on {self.host.node} has met corrupt or missing data")
@@ -119,7 +150,7 @@ class Repository:
         """
         arguments = ["snapshots", "--json", *([] if is_writing else ["--no-lock"])]
         try:
-            output = self.run(Call("list the backups", arguments, timeout=timeout))
+            output = self._list_snapshots(Call("list the backups", arguments, timeout=timeout))
             try:
                 catalog = parse_catalog(json.loads(output) or (), is_append_only=self.is_append_only)
             except (ValueError, LookupError, TypeError, AttributeError) as err:
@@ -129,7 +160,25 @@ class Repository:
             raise
         self._record_contact("")
         self._backups = dict(catalog.backups)
+        with suppress(CfsError, OSError, ResticError):  # the next listing tries again
+            if not read_record(self.host.cfs, self.name).repository_id and self.host.cfs.quorate():
+                self.identify(timeout)
         return catalog
+
+    def _list_snapshots(self, call: Call) -> bytes:
+        """restic only warns of a corrupt snapshot file. The first time, the cache may be at fault."""
+        messages = [""]
+        for _ in range(2):
+            output = self.run(replace(call, warn=messages.append))
+            if not skips_corrupt_snapshot(messages[-1]):
+                return output
+            self.check_cache()
+        self.record_damage(f"a listing on {self.host.node} has met a corrupt snapshot file")
+        self.say(
+            f"storage '{self.name}' has a corrupt snapshot file, so backups may be missing from its list:"
+            f" run 'pvesm maintain {self.name}'"
+        )
+        return output
 
     def backups(self) -> list[Backup]:
         """Return the backups as of the last `read_catalog`, with this object's changes. Oldest first."""

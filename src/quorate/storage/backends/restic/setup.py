@@ -25,7 +25,11 @@ from quorate.storage.backends.restic.connection import (
 )
 from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, ResticError
 from quorate.storage.backends.restic.repository import Repository
-from quorate.storage.backends.restic.state import read_state as read_state, write_state as write_state
+from quorate.storage.backends.restic.state import (
+    hand_over_damage,
+    read_state as read_state,
+    write_state as write_state,
+)
 from quorate.storage.names import StorageError
 
 _SCHEMES: Final = {
@@ -112,6 +116,7 @@ def disconnect(host: Host, name: str, *, is_password_saved: bool) -> None:
         with suppress(FileNotFoundError):
             cfs.write(kept := f"{path}.{host.clock.now():.0f}", cfs.read(path), mode=0o600)
             host.out.warning(f"the repository's password is kept in /etc/pve/{kept}: its backups need it")
+    hand_over_damage(cfs, name)
     for file in (state_path(name), *(secret_path(name, key) for key in SECRETS)):
         cfs.remove(file)
 
