@@ -265,6 +265,21 @@ class Kind(Enum):
         "a storage is inactive",
         "Guests with volumes on it may fail to start on this node, and running ones may hang.",
     )
+    STORAGE_READ_ONLY = (
+        _ERROR,
+        "a storage is read-only",
+        "Guests with disks on it cannot start on this node or write to them, and backups to it fail.",
+    )
+    SAN_PATH_LOST = (
+        _WARNING,
+        "a path to a LUN is down or unused",
+        "The storage works through the remaining paths. If those fail too, its guests' I/O stops.",
+    )
+    SAN_LUN_REPLACED = (
+        _ERROR,
+        "the server has replaced a LUN that is in use",
+        "A guest or volume group that still has the device open reads and writes another LUN.",
+    )
     THIN_POOL_FULL = (
         _WARNING,
         "a thin pool is full or nearly full",
@@ -322,6 +337,11 @@ class Kind(Enum):
         _ERROR,
         "a managed guest is down and waits",
         "The guest should run, but HA waits for its storage, for its node to be fenced, or for another node.",
+    )
+    HA_MOVE_FAILING = (
+        _WARNING,
+        "HA keeps ordering a move that fails",
+        "The guest keeps running where it is, but its node is not emptied and its rules are not met.",
     )
     HA_NO_MAJORITY = (
         _ERROR,
@@ -653,6 +673,11 @@ class Kind(Enum):
         "a backup job did not finish",
         "It has not saved all that it covers.",
     )
+    SETTING_DISCARDED = (
+        _WARNING,
+        "a Proxmox VE node does not understand a shared setting",
+        "That node ignores the setting or its whole line, and erases it when it next writes the file.",
+    )
     CONFIG_REPLACED = (
         _WARNING,
         "a merge has dropped changes to /etc/pve",
@@ -672,6 +697,11 @@ class Kind(Enum):
         _WARNING,
         "security updates are pending",
         "The installed versions of these packages have known vulnerabilities.",
+    )
+    PACKAGES_UNFINISHED = (
+        _ERROR,
+        "the installation of a package was not completed",
+        "APT installs nothing more. With an unfinished kernel or boot loader, the node may not boot.",
     )
     REBOOT_NEEDED = (
         _WARNING,

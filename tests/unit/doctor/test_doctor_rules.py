@@ -528,6 +528,9 @@ def test_the_table_has_every_trouble() -> None:
         and k is not Kind.VM_LEFTOVER_FILTERS  # tests/real/backup/test_disk_view.py
         and k is not Kind.VOLUME_UNUSED  # tests/unit/replication/test_unused_volumes.py
         and k is not Kind.TEMPLATE_INDEX  # tests/real/containers/test_pveam.py
+        and not k.name.startswith(("SAN_", "STORAGE_READ_ONLY"))  # tests/unit/storage
+        and k is not Kind.PACKAGES_UNFINISHED  # tests/unit/upgrade
+        and k is not Kind.SETTING_DISCARDED  # tests/unit/config
         and k is not Kind.CONFIG_REPLACED  # test_doctor_merges.py
     }
 

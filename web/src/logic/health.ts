@@ -30,7 +30,7 @@ const NODE_PAGES: Pages = [
   [/^(SERVICE_DOWN|COROSYNC_STOPPED|HA_LRM_DOWN|NODE_SILENT)$/, "services", "services"],
   [/^(CLOCK_SKEW|UNRESOLVABLE_ADDRESS)$/, "dns", "DNS and time"],
   [/^CERTIFICATE_/, "certificates", "certificates"],
-  [/^MIXED_VERSIONS$/, "updates", "updates"],
+  [/^(MIXED_VERSIONS|PACKAGES_UNFINISHED)$/, "updates", "updates"],
 ];
 const DATACENTER_PAGES: Pages = [
   [/^(UPGRADE_PAUSED|SECURITY_UPDATES|REBOOT_NEEDED)$/, "updates", "updates"],
@@ -44,7 +44,7 @@ const DATACENTER_PAGES: Pages = [
   [/QUORUM|MAJORITY|QDEVICE|_LINK$|SPLIT|^UNFINISHED_|^NODE_OFFLINE$/, "cluster", "cluster"],
   [/^HA_/, "ha", "HA"],
   [/^MAPPING_/, "mappings", "mappings"],
-  [/^(STORAGE_|STUCK_MOUNT|REPOSITORY_)/, "storage", "storages"],
+  [/^(STORAGE_|SAN_|STUCK_MOUNT|REPOSITORY_)/, "storage", "storages"],
 ];
 
 export function guestsBySubject(resources: readonly Resource[]): Guests {
