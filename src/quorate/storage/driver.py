@@ -144,6 +144,12 @@ class Driver(ABC):
         """Activate the storage, and raise unless it serves I/O from the right file system."""
         self.activate()
 
+    def check_writable(self) -> None:  # noqa: B027 - optional
+        """Raise if this node cannot write guests' disks to the active storage. Cheap; touches no volume.
+
+        A full storage passes, and so does one that is not meant for disks.
+        """
+
     def check_identity(self, volume: VolumeName) -> None:  # noqa: B027 - optional
         """Raise if this node has another share or LUN in place of the volume's. An inactive one passes."""
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from quorate.config.storage import Storage
 from quorate.node.host import Host
-from quorate.storage.backends.files import shares
+from quorate.storage.backends.files import shares, write_probe
 from quorate.storage.backends.files.volume_files import DirectoryStorage
 from quorate.storage.driver import Driver, Feature, Transfer, Volume, VolumeInfo
 from quorate.storage.location import Directory, File, Location
@@ -60,6 +60,10 @@ class DirectoryDriver(Driver):
     def check_serving(self) -> None:
         self.files.check_not_bare()
         self.activate()
+
+    def check_writable(self) -> None:
+        if write_probe.holds_disks(self.storage):
+            write_probe.check_writable(self.name, self.storage, self.host.node, self.files.place("images"))
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         return self.files.volumes()

@@ -1,0 +1,67 @@
+"""Tests whether this node may write to a file storage.
+
+Only a write shows that an export is read-only: the mount stays ``rw``, and clients cache ``access``. The
+probe is a directory, because an NFS 4 server delays opening files for its grace period after a reboot.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.config.storage import Storage
+from quorate.storage.names import StorageError
+from quorate.storage.stall import BackgroundSteps, StalledError
+
+TIMEOUT: Final = 30.0
+"""Seconds; the server commits the probe to disks that are busy with all the starts of a failover."""
+PREFIX: Final = ".quorate-probe-"
+
+_HARMLESS: Final = (errno.ENOSPC, errno.EDQUOT, errno.ENOENT)
+"""Guests can start on a full storage, and a missing directory has no disks."""
+
+
+def check_writable(name: str, storage: Storage, node: str, directory: Path) -> None:
+    """Raise StorageError unless an entry can be created in ``directory``; StalledError if that hangs."""
+    what = f"storage '{name}' is not writable on node '{node}'"
+    try:
+        BackgroundSteps(map(_probe, [directory])).wait(what, TIMEOUT)
+    except StalledError as err:
+        raise StalledError(f"{what}: {provider(storage)} did not respond within {TIMEOUT:g} s") from err
+    except OSError as err:
+        if err.errno not in _HARMLESS:
+            raise StorageError(f"{what} ({err.strerror}): {_remedy(storage)}") from err
+
+
+def holds_disks(storage: Storage) -> bool:
+    return not {"images", "rootdir"}.isdisjoint(storage.contents)
+
+
+def provider(storage: Storage) -> str:
+    """Name what serves a file storage, for messages."""
+    if "server" in storage.options:
+        return f"server '{storage.options['server']}'"
+    return f"directory '{storage.options['path']}'"
+
+
+def _probe(directory: Path) -> None:
+    probe = directory / f"{PREFIX}{os.urandom(8).hex()}"
+    probe.mkdir()
+    with suppress(OSError):  # a share may forbid deleting
+        probe.rmdir()
+
+
+def _remedy(storage: Storage) -> str:
+    if "ro" in str(storage.options.get("options", "")).split(","):
+        return "remove 'ro' from its mount options"
+    match storage.kind:
+        case "nfs":
+            return f"on {provider(storage)}, check the file system, and export it with 'rw,no_root_squash'"
+        case "cifs":
+            return f"on {provider(storage)}, check the file system, and give the share's user write access"
+        case "cephfs":
+            return "check 'ceph status' and the capabilities of the storage's user"
+    return f"check 'dmesg' for file system errors, and how '{storage.options['path']}' is mounted"
