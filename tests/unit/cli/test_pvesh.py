@@ -190,7 +190,7 @@ def test_other_nodes_are_asked_by_ssh(
     """``-n``: SSH would read the rest of a script, or of a list that a loop goes through."""
     program = ["sh", "-c", 'echo "$@"; exit 7', "ssh"]
     assert other_node(program, "delete", "/nodes/n2/thing", "--output-format", "json") == 7
-    remote = "pvesh delete /nodes/n2/thing --output-format json --noproxy 1"
+    remote = "pvesh --noproxy delete /nodes/n2/thing --output-format json"  # the only form for Proxmox VE
     assert capfd.readouterr().out == f"n2 192.0.2.2 -n -- {remote}\n"
     assert other_node(program, "get", "/nodes/n3") == 255
 

@@ -247,7 +247,7 @@ class Shell:
             raise CommandFailed(f"500 {err}") from err
         if member is None or member.ip is None:
             raise CommandFailed(f"500 unable to get remote IP address for node '{node}'")
-        remote = shlex.join([PROGRAM, *words, "--noproxy", "1"])
+        remote = shlex.join([PROGRAM, "--noproxy", *words])  # Proxmox VE accepts it only here
         # -n: do not consume standard input, which a calling script may be reading in a loop.
         argv = Remote(host, node, member.ip).argv("-n", "--", remote)
         try:
