@@ -11,9 +11,11 @@ from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
 from quorate.node.os_release import read_os_release
+from quorate.takeover.backups import check_moved_backups
 from quorate.takeover.guests import check_guests, local_guests
 from quorate.takeover.services import check_services
 from quorate.takeover.subject import Finding, Severity, Subject
+from quorate.tasks import local_node
 
 DEBIAN_QEMU: Final = {"12": (7, 2, 0), "13": (10, 0, 0)}
 """By Debian release. The installed QEMU says nothing: it is Proxmox VE's."""
@@ -24,19 +26,25 @@ class CheckError(QuorateError):
 
 
 def check_host(
-    settings: Settings, node: str, qemu: QemuVersion | None = None, *, only_guests: bool = False
+    settings: Settings,
+    node: str,
+    qemu: QemuVersion | None = None,
+    *,
+    only_guests: bool = False,
+    target: str | None = None,
 ) -> bool:
     """Print the findings; return whether none is a blocker. Raises CheckError, OSError.
 
     ``qemu``: the version that the host would run; None for that of its Debian release. ``only_guests``: for
-    a node whose guests are to move here.
+    a node whose guests are to move here. ``target``: the name of this node.
     """
     directory = settings.mountpoint / "nodes" / node
     if not directory.is_dir():
         advice = "name a member of this cluster" if only_guests else "run this on a Proxmox VE host"
         raise CheckError(f"'{directory}' does not exist: {advice}, while pve-cluster is running")
     subject = Subject(settings, node, qemu or _debian_qemu(settings))
-    findings = [*check_guests(subject), *(() if only_guests else check_services(subject))]
+    others = check_moved_backups(subject, target or local_node()) if only_guests else check_services(subject)
+    findings = [*check_guests(subject), *others]
     vms, containers = (len(local_guests(subject, kind)) for kind in ("qemu", "lxc"))
     version = ".".join(map(str, subject.qemu[:2]))
     print(f"Checked node '{node}' for QEMU {version} (VMs: {vms}, containers: {containers}).")

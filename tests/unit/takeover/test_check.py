@@ -208,3 +208,35 @@ def test_unmounted_etc_pve_is_an_error(check):
 
 def test_unreadable_file_is_an_error(check):
     assert check({"jobs.cfg/file": ""})[0] == 2
+
+
+BACKUP_STORAGES = (
+    f"{STORAGES}pbs: server\n\tdatastore d\n\ndir: own\n\tpath /o\n\tcontent backup\n\tnodes n1\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("job", "cause"),
+    [
+        ("all 1\n\tstorage server", "storage 'server' is of type 'pbs'"),
+        ("pool shop\n\tstorage own", "storage 'own' is not enabled there"),
+        ("vmid 100\n\tnode n1", "it is restricted to node 'n1'"),
+        ("all 1", None),
+        ("exclude 100\n\tstorage server", None),
+        ("all 1\n\tstorage server\n\tenabled 0", None),
+    ],
+)
+def test_guest_that_would_lose_its_backup_job_by_a_move_is_named(check, job, cause):
+    def run(jobs):
+        files = {"storage.cfg": BACKUP_STORAGES, "user.cfg": "pool:shop::100::\n", "jobs.cfg": jobs}
+        return check({**files, VM: "memory: 64\n"}, "--node", "n1", "--qemu", "7.2", node="n2")
+
+    jobs = f"vzdump: old\n\tschedule daily\n\t{job}\n\n"
+    status, output = run(jobs)
+    if cause is None:
+        assert "backups of" not in output
+        return
+    assert status == 1
+    assert f"backups of VM 100\n    job 'old' cannot run on 'n2': {cause}" in output
+    output = run(f"{jobs}vzdump: new\n\tschedule daily\n\tall 1\n\tnode n2\n")[1]
+    assert "job 'new' saves the guest" in output.partition("Would work with limits")[2]

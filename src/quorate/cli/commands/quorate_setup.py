@@ -89,7 +89,8 @@ def _check(host: Host, qemu: tuple[int, ...] | None, other: str | None = None) -
     """Return 0 if all would work, 1 if not, and 2 if the check failed."""
     try:
         if other is not None:
-            return 0 if check_host(host.settings, other, qemu or qemu_version(host), only_guests=True) else 1
+            qemu = qemu or qemu_version(host)
+            return 0 if check_host(host.settings, other, qemu, only_guests=True, target=host.node) else 1
         return 0 if check_host(host.settings, host.node, qemu) else 1
     except PermissionError as err:
         print(f"quorate-setup: unable to read '{err.filename}': run this as root", file=sys.stderr)
