@@ -370,3 +370,8 @@ def test_entry_written_into_a_deleted_block_list_applies(api, node):
     api("DELETE", f"{CLUSTER}/ipset/bad")
     node.write(CLUSTER_FW, f"{node.read(CLUSTER_FW)}[IPSET bad]\n{REMOTE}\n")
     assert node.verdict(source=REMOTE, dport=80) == "DROP"
+
+
+def test_log_limit_is_stored_with_the_key_that_proxmox_requires(api):
+    api("PUT", "/cluster/firewall/options", log_ratelimit="burst=9")
+    assert api("GET", "/cluster/firewall/options")["log_ratelimit"] == "1,burst=9"

@@ -58,7 +58,7 @@ def _update(call: Call, delete: Collection[str] = (), digest: str | None = None,
         if key == "enable" and isinstance(value, int) and value > 1:
             text = str(int(call.host.clock.now()))
         elif isinstance(value, dict):
-            text = LOG_RATELIMIT.to_text(value)
+            text = LOG_RATELIMIT.to_text({"enable": True, **value})  # Proxmox VE requires that key
         else:
             text = str(int(value)) if isinstance(value, int) else ",".join(split_list(str(value)))
         try:
