@@ -22,6 +22,8 @@ from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
+from quorate.cfs.products import VERSION_KEY, Product, identify
+from quorate.config.companion.names import COMPANIONS, may_need_conversion
 from quorate.ipc.client import Client, IpcError, IpcUnavailableError
 from quorate.ipc.operations import LockState
 from quorate.ipc.shared import Changes, SharedClient, shared_client
@@ -37,6 +39,8 @@ LOCK_MESSAGE_SECONDS: Final = 1.0
 MAX_FILE_SIZE: Final = 1024 * 1024
 """Largest file of the cluster file system."""
 OWNER_WRITE: Final = 0o200
+MAX_PAIR_READS: Final = 10
+"""Attempts to read a file while its companion does not change. Writes are far slower than reads."""
 
 DISCONNECTED: Final = frozenset({errno.ENOTCONN, errno.ECONNABORTED})
 """What calls on the mount fail with when its daemon exits."""
@@ -168,7 +172,24 @@ class Cfs:
         return os.path.lexists(self.root / path)
 
     def read(self, path: str) -> bytes:
-        """The content; raises FileNotFoundError, or CfsError for anything else that goes wrong."""
+        """Return a file's content, with that of its companion. Raises FileNotFoundError, CfsError."""
+        if path not in COMPANIONS:
+            return self._read(path)
+        if (content := read_merged(self._read_if_present, path)) is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(self.root / path))
+        return content
+
+    def read_stored(self, path: str) -> tuple[bytes | None, bytes | None]:
+        """Return one of the `COMPANIONS` and its companion, unmerged; None if missing. Raises CfsError."""
+        return _read_pair(self._read_if_present, path)
+
+    def _read_if_present(self, path: str) -> bytes | None:
+        try:
+            return self._read(path)
+        except FileNotFoundError:
+            return None
+
+    def _read(self, path: str) -> bytes:
         try:
             with (self.root / path).open("rb") as file:
                 return file.read(MAX_FILE_SIZE + 1)
@@ -181,7 +202,36 @@ class Cfs:
         """Replace the file at once: readers see the old content or the new (temporary file, rename).
 
         ``mode`` is what the file is created with; the cluster file system imposes its own by path.
+        Settings that a Proxmox VE member would erase go into the file's companion.
         """
+        if path in COMPANIONS and (may_need_conversion(content) or self.exists(COMPANIONS[path])):
+            self._write_pair(path, content)
+        else:
+            self._write(path, content, mode=mode)
+
+    def _write_pair(self, path: str, content: bytes) -> None:
+        from quorate.cfs.layouts import choose_layout  # both load the parsers
+        from quorate.config.companion.pair import Pair
+
+        pair, products = Pair(path, *self.read_stored(path)), {Product.UNKNOWN}
+        with suppress(CfsError):
+            products = set(self.member_products().values())
+        commit, cleanup = pair.writes(content, choose_layout(pair.layout, products))
+        self._apply(commit)
+        with suppress(CfsError):  # it is in effect, so the caller must not undo it; the scheduler finishes
+            self._apply(cleanup)
+            for setting in pair.dropped():
+                message = f"removed '{setting}' from {COMPANIONS[path]}: it was deleted or replaced in {path}"
+                self.log(message, tag="quorate")
+
+    def _apply(self, writes: Sequence[tuple[str, bytes | None]]) -> None:
+        for path, content in writes:
+            if content is None:
+                self.remove(path)
+            else:
+                self._write(path, content)
+
+    def _write(self, path: str, content: bytes, *, mode: int = 0o640) -> None:
         target = self.root / path
         try:
             write_file(target, content, mode=mode, durable=False, set_mode=False)
@@ -262,12 +312,23 @@ class Cfs:
 
         return self._ask(f"read the nodes' '{key}'", ask)
 
+    def member_products(self) -> dict[str, Product]:
+        """Return what each member runs, also an offline one; nothing without a cluster."""
+        members = self.members()
+        if not members.nodes:  # also while pmxcfs starts, or runs in local mode
+            return {members.nodename: Product.UNKNOWN} if self.exists("corosync.conf") else {}
+        versions = self.status_of_all(VERSION_KEY)
+        return {node: identify(versions.get(node, b"")) for node in members.nodes}
+
     def guests_fresh(self) -> dict[int, Guest]:
         """As `guests`, and never older than the counters that were read before."""
         return _guests(self._ask("read the guest list", lambda daemon: daemon.use(Client.guests)))
 
     def read_fresh(self, path: str) -> bytes | None:
         """As `read`, and never older than the counters that were read before; None: no such file."""
+        return read_merged(self._get_config, path)
+
+    def _get_config(self, path: str) -> bytes | None:
         return self._ask(f"read '{path}'", lambda daemon: daemon.use(lambda client: client.get_config(path)))
 
     guest_list, content = guests_fresh, read_fresh
@@ -430,6 +491,29 @@ class Cfs:
         if not isinstance(found, dict):
             raise CfsError(f"unable to read '{self.root / path}' - not a JSON object")
         return found
+
+
+def read_merged(read: Callable[[str], bytes | None], path: str) -> bytes | None:
+    """Return a file of /etc/pve with the settings of its companion (decision 133); None if both are missing.
+
+    Raises CfsError, and what ``read`` does.
+    """
+    if path not in COMPANIONS:
+        return read(path)
+    shared, companion = _read_pair(read, path)
+    if companion is None:
+        return shared
+    from quorate.config.companion.pair import Pair  # loads the parsers
+
+    return Pair(path, shared, companion).content()
+
+
+def _read_pair(read: Callable[[str], bytes | None], path: str) -> tuple[bytes | None, bytes | None]:
+    for _ in range(MAX_PAIR_READS):
+        companion, shared = read(COMPANIONS[path]), read(path)
+        if read(COMPANIONS[path]) == companion:
+            return shared, companion
+    raise CfsError(f"unable to read '{path}' - '{COMPANIONS[path]}' keeps changing; try again")
 
 
 @lru_cache(maxsize=1)

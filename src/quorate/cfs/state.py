@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
-from quorate.cfs import inactive_storages
+from quorate.cfs import inactive_storages, products
 from quorate.cfs.client import Cfs, CfsError, Guest, Members
 from quorate.config.availability import ha
 from quorate.config.guest import unquoted
@@ -29,8 +29,7 @@ USAGE_SECONDS: Final = 2.0
 """As long as the daemon gives the same usage data (status 3.6)."""
 FAILED_SECONDS: Final = 0.5
 """For so long a daemon that hung is not asked again: each call may have waited 5 s for it."""
-VERSION_KEY: Final = "kv/version-info"
-"""Under which each node tells its version, as JSON (status 1.4)."""
+VERSION_KEY: Final = products.VERSION_KEY
 GUEST_PROPERTIES: Final = ("name", "hostname", "tags", "lock", "template")
 
 Usage = Mapping[str, Sequence[str]]

@@ -34,7 +34,7 @@ _LOCAL: Final = SectionType(
     }
 )
 
-_KEY_ORDER: Final = (
+KEYS: Final = (
     "comment",
     "disable",
     "target",
@@ -45,6 +45,7 @@ _KEY_ORDER: Final = (
     "schedule",
     "source",
 )
+"""In the order in which they are written."""
 _UNQUOTED: Final = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) not in ":%")
 
 
@@ -95,7 +96,7 @@ def _unclear_jobs(file: SectionFile) -> tuple[set[str | None], set[str | None]]:
     if not warnings and not duplicate_sections(file):
         return set(), set()
     lines = [(section.name, line) for section in file for line in section.values.lines]
-    lines += detached_lines(file, lambda word: intended_key(word, _KEY_ORDER))
+    lines += detached_lines(file, lambda word: intended_key(word, KEYS))
     limits = {
         normalize_id(name)
         for name, line in lines
@@ -110,7 +111,7 @@ def _unclear_jobs(file: SectionFile) -> tuple[set[str | None], set[str | None]]:
 
 def _is_damaged_header(line: Line) -> bool:
     return not is_comment(line.text) and (
-        line.key is None or (line.key not in _KEY_ORDER and bool(_ID.search(line.text)))
+        line.key is None or (line.key not in KEYS and bool(_ID.search(line.text)))
     )
 
 
@@ -123,7 +124,7 @@ def set_job(file: SectionFile, job: str, values: Mapping[str, object]) -> None:
     """Change a job's keys, or add the job. None and False remove a key; other lines stay as they are."""
     names = _section_names(file, job)
     section = file[names[-1]] if names else file.add("local", job, {})
-    for key in sorted(values, key=_KEY_ORDER.index):
+    for key in sorted(values, key=KEYS.index):
         value = values[key]
         if value is None or value is False or value == "":
             section.values.pop(key, None)

@@ -157,6 +157,8 @@ def change_storage(text: str, name: str, values: Mapping[str, object], delete: C
         if key in values:
             raise StorageChangeError(f"cannot set and delete property '{key}' at the same time!", "delete")
         section.values.pop(key, None)
+    if "maxfiles" in values and "prune-backups" not in values:  # which would override it
+        section.values.pop("prune-backups", None)
     for key, value in values.items():
         new = _text(key, value)
         is_missing = key not in section.values and not declared_keys(section.type)[key].optional

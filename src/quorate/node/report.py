@@ -8,6 +8,8 @@ from typing import Final
 import quorate
 from quorate.base.process.commands import CommandError, Runner, own_command
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.config.companion.names import COMPANIONS
 
 COMMAND_SECONDS: Final = 5.0
 DOCTOR_SECONDS: Final = 25.0
@@ -41,7 +43,8 @@ def make_report(settings: Settings, node: str, run: Runner, now: float) -> str:
     parts = [f"==== node {node}, quorate {quorate.__version__}, {moment:%Y-%m-%d %H:%M:%S} UTC ===="]
     for path in _FILES:
         parts.append(_section(f"cat {path}", _read(settings, path)))
-    for name in _CLUSTER_FILES:
+    companions = (COMPANIONS[name] for name in _CLUSTER_FILES if name in COMPANIONS)
+    for name in (*_CLUSTER_FILES, *filter(Cfs(settings).exists, companions)):
         parts.append(_section(f"cat {settings.mountpoint / name}", _read(settings, f"/etc/pve/{name}")))
     for argv in _COMMANDS:
         parts.append(_section(" ".join(argv), _output(run, argv)))

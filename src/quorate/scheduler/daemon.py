@@ -50,7 +50,7 @@ class Scheduler:
         clock_went_back, self._previous = now < self._previous, now
         wake = now + WATCH_INTERVAL
         for watched in self._watched:
-            stamp = [self._stamp(name, watched.kind.keyword) for name in watched.kind.files]
+            stamp = [self._stamp(name, watched.kind) for name in watched.kind.files]
             if watched.planner is None and not any(stamp):
                 continue
             if child_exited or clock_went_back or stamp != watched.stamp or now >= watched.due:
@@ -77,16 +77,15 @@ class Scheduler:
         self._failures.ended(what)
         return float("inf") if due is None else due
 
-    def _stamp(self, name: str, keyword: bytes) -> object:
+    def _stamp(self, name: str, kind: JobKind) -> object:
         """Return a value that changes with the file; None if that is missing or empty."""
         path = self._settings.mountpoint / name
         try:
-            # By content, since times in /etc/pve have whole seconds
-            return (
-                hash(content) if path.stat().st_size and keyword in (content := path.read_bytes()) else None
-            )
+            content = path.read_bytes() if path.stat().st_size else b""
         except OSError:
             return None
+        # By content, since times in /etc/pve have whole seconds
+        return hash(content) if kind.keyword in content and kind.is_relevant(content) else None
 
 
 def serve(settings: Settings) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
+from quorate.config.companion.names import COMPANIONS, may_need_conversion
 from quorate.scheduler.planner import Planner
 
 
@@ -22,6 +23,8 @@ class JobKind:
     """Takes the time at which the scheduler started."""
     keyword: bytes = b""
     """A file without it counts as empty."""
+    is_relevant: Callable[[bytes], bool] = bool
+    """So does one whose content fails this test."""
 
 
 def _replication(settings: Settings, _started: float) -> Planner:
@@ -57,10 +60,18 @@ def _realm_sync(settings: Settings, _started: float) -> Planner:
     return RealmSyncPlanner(Host(settings=settings))
 
 
+def _companions(settings: Settings, _started: float) -> Planner:
+    from quorate.cfs.client import Cfs
+    from quorate.scheduler.companions import CompanionPlanner
+
+    return CompanionPlanner(Cfs(settings))
+
+
 KINDS: Final[tuple[JobKind, ...]] = (
-    JobKind("backup", ("jobs.cfg",), _load_backups),
+    JobKind("backup", ("jobs.cfg", COMPANIONS["jobs.cfg"]), _load_backups),
     JobKind("replication", ("replication.cfg",), _replication),
-    JobKind("maintenance", ("storage.cfg",), _maintenance, b"restic"),
+    JobKind("maintenance", ("storage.cfg", COMPANIONS["storage.cfg"]), _maintenance, b"restic"),
     JobKind("realm sync", ("jobs.cfg",), _realm_sync, b"realm-sync"),
     JobKind("restore test", ("local/restore-test.json",), _restore_test_cleanup),
+    JobKind("shared settings", (*COMPANIONS, *COMPANIONS.values()), _companions, b"", may_need_conversion),
 )

@@ -9,6 +9,7 @@ from enum import Enum
 
 from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
+from quorate.cfs.client import read_merged
 from quorate.config.lines import decode
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
 
@@ -37,11 +38,14 @@ class Subject:
 
     def read(self, path: str) -> str:
         """Return a file's text; empty if it is missing. A relative path is in /etc/pve. Raises OSError."""
+        return decode(read_merged(self._content, path) or b"")
+
+    def _content(self, path: str) -> bytes | None:
         file = self.settings.at(path) if path.startswith("/") else self.settings.mountpoint / path
         try:
-            return decode(file.read_bytes())
+            return file.read_bytes()
         except FileNotFoundError:
-            return ""
+            return None
 
 
 def blocker(name: str, problem: str) -> Finding:

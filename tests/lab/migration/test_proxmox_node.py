@@ -11,6 +11,7 @@ from tests.lab.guide import PAGES, perform, read_guide
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import sh
 from tests.lab.migration.support_proxmox import disguise
+from tests.support.cluster.proxmox_files import OPERATIONS, rewritten
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -246,6 +247,37 @@ def test_move_names_the_backup_jobs_that_it_ends(lab):
         sh(n1, f"echo '{job}' >> /etc/pve/jobs.cfg")
     said = sh(n1, "qm migrate 100 n2; rm /etc/pve/jobs.cfg")
     assert ("job 'to-off' will not save" in said, "to-local" in said) == (True, False)
+
+
+def test_own_settings_survive_rewrites_by_proxmox(lab):
+    n1, n2 = lab.nodes
+    sh(n1, "pvesh set /cluster/options --ha shutdown_policy=migrate,freeze-timeout=15 --migration tls")
+    sh(n1, "pvesh create /cluster/backup --id jj --schedule 2090-01-01 --all --maxfiles 30 --cluster-config")
+    n1.write_file("/etc/pve/replication.cfg", "local: 900-0\n\ttarget n2\n\tdisable 1\n\tmax_loss 60\n")
+    section = "\nrestic: kept\n\trepository /root/kept\n\tdisable\n\tprune-backups keep-last=9"
+    sh(n1, f"echo '{section}' >> /etc/pve/storage.cfg")
+    inline = "cd /etc/pve; grep -E 'restic|max_loss|quorate' storage.cfg replication.cfg jobs.cfg || true"
+    wait_for(lambda: not sh(n2, inline), timeout=60, what="the scheduler to move the edited settings")
+    for path in OPERATIONS:
+        n2.write_file(f"/etc/pve/{path}", rewritten(path, n2.read_file(f"/etc/pve/{path}")))
+    assert n2.read_file("/etc/pve/datacenter.cfg") == "ha: shutdown_policy=migrate\nmigration: secure\n"
+
+    def get(path):
+        return json.loads(sh(n1, f"pvesh get {path} --output-format json"))
+
+    options, job = get("/cluster/options"), get("/cluster/backup/jj")
+    assert (options["ha"]["freeze-timeout"], options["migration"]["type"]) == ("15", "tls")
+    assert (job["cluster-config"], int(job["prune-backups"]["keep-last"])) == (1, 30)
+    assert get("/cluster/replication/900-0")["max_loss"] == 60
+    assert get("/storage/kept")["prune-backups"] == "keep-last=9"
+    assert "kept" in sh(n1, "pvesm status")
+    assert "version" in get("/nodes/n2/version")
+    fresh = "from quorate.node.host import Host; assert b'tls' in Host().cfs.read_fresh('datacenter.cfg')"
+    n1.python(fresh)
+
+    sh(n1, "pvesh set /cluster/options --delete ha,migration; pvesh delete /cluster/backup/jj")
+    sh(n1, "pvesm remove kept; pvesr delete 900-0 --force 1")
+    assert not sh(n1, "grep -shE 'kept|tls|cluster-config|max_loss' /etc/pve/*.cfg* || true")
 
 
 @pytest.mark.parametrize("place", ["10.77.0.1", "10.77.0.0/24"])

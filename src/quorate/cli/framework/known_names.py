@@ -43,9 +43,12 @@ class KnownNames:
 
             return self.guests(local_node() if self._guests else None, self._guests)
         if kind == "pve-storage-id":
-            from quorate.config.storage import parse_storages
+            from quorate.config.companion.names import COMPANIONS
+            from quorate.config.storage import FILE, parse_storages
 
-            return [*parse_storages(self._ask("cat", "storage.cfg"))]
+            shared = self._ask("cat", FILE)
+            own = self._ask("cat", COMPANIONS[FILE]) if shared else ""  # a hanging mount costs one wait
+            return [*parse_storages(shared) | parse_storages(own)]
         if kind in ("pve-ha-resource-id", "pve-ha-resource-or-vm-id"):
             from quorate.config.availability.ha import RESOURCES_FILE, parse_resources
 

@@ -57,7 +57,7 @@ JOB_KEYS: Final[Mapping[str, Parameter]] = {
 """The keys of a job that are not options of its runs."""
 
 _REPEATED: Final = "exclude-path"
-_GRAMMAR: Final = section_grammar({*OPTIONS, *JOB_KEYS} - {"comment", "notes-template", _REPEATED})
+GRAMMAR: Final = section_grammar({*OPTIONS, *JOB_KEYS} - {"comment", "notes-template", _REPEATED})
 _OTHER: Final = SectionType({}, others=String(optional=True))
 _LENIENT: Final = {
     "comment": String(optional=True),
@@ -140,7 +140,7 @@ class BackupJob:
 
 def parse_jobs(text: str) -> dict[str, Job]:
     """Return the backup jobs by ID, and log what is wrong with the file."""
-    file = SectionFile(text, _GRAMMAR)
+    file = SectionFile(text, GRAMMAR)
     paths, mistakes = {}, list(_mistakes(file))
     for raw in file:
         lines = raw.values.lines
@@ -163,7 +163,7 @@ def parse_jobs(text: str) -> dict[str, Job]:
 
 def hidden_job_problems(text: str) -> list[str]:
     """Return the mistakes that can keep a whole job out of `parse_jobs`: a damaged header or a reused ID."""
-    file = SectionFile(text, _GRAMMAR)
+    file = SectionFile(text, GRAMMAR)
     headers = [
         f"line {number} is ignored: a job starts with '{TYPE}: ID'"
         for number, line in enumerate(split_lines(split_mark(text)[1]), 1)
@@ -186,12 +186,12 @@ def backup_sections(text: str) -> dict[str, dict[str, object]]:
 
 def has_section(text: str, name: str) -> bool:
     """Return whether a job of any type has this ID."""
-    return name in SectionFile(text, _GRAMMAR)
+    return name in SectionFile(text, GRAMMAR)
 
 
 def with_job(text: str, name: str, values: Mapping[str, Any], delete: Collection[str] = ()) -> str:
     """Return the file with a job added or changed. Raises ValueError for a value that it cannot hold."""
-    file = SectionFile(text, _GRAMMAR)
+    file = SectionFile(text, GRAMMAR)
     entries = (file[name] if name in file else file.add(TYPE, name, {})).values
     for key in (*delete, *([_REPEATED] if _REPEATED in values else [])):
         if key in entries:
@@ -199,7 +199,7 @@ def with_job(text: str, name: str, values: Mapping[str, Any], delete: Collection
     for key in sorted(values, key=lambda key: (key != "comment", key != "schedule", key)):
         value = values[key]
         if key == _REPEATED:
-            entries.lines += [Line.parse(f"\t{key} {path}", 0, _GRAMMAR) for path in value]
+            entries.lines += [Line.parse(f"\t{key} {path}", 0, GRAMMAR) for path in value]
         elif text := (quote(value, safe=_UNQUOTED) if key == "comment" else as_text(key, value)).strip():
             entries[key] = re.sub(r"\s+", " ", text) if key in ("schedule", "restore-test") else text
         elif key in entries:
@@ -209,7 +209,7 @@ def with_job(text: str, name: str, values: Mapping[str, Any], delete: Collection
 
 def without_job(text: str, name: str) -> str:
     """Raises KeyError."""
-    file = SectionFile(text, _GRAMMAR)
+    file = SectionFile(text, GRAMMAR)
     file.remove(name)
     return file.to_text()
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
-from quorate.access.keys import CachedFile
 from quorate.api.dispatch.caller import Caller
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, file_lock_id
@@ -42,16 +42,15 @@ FOR_ALL: Final = ("console", "tag-style")
 def options_of(settings: Settings) -> Options:
     """Return the current options. Raises OSError if the cluster file system does not respond."""
     try:
-        return dict(_file(settings).get()[0])
+        return dict(_parse(Cfs(settings).read(FILE)))
     except FileNotFoundError:
         return {}
+    except CfsError as err:
+        cause = err.__cause__
+        raise OSError(*(cause.args if isinstance(cause, OSError) else (errno.EAGAIN, str(err)))) from err
 
 
-@lru_cache(maxsize=8)
-def _file(settings: Settings) -> CachedFile[Options]:
-    return CachedFile(settings.mountpoint / FILE, _parse)
-
-
+@lru_cache(maxsize=1)
 def _parse(content: bytes) -> Options:
     options, warnings = parse(decode(content))
     for text in warnings:
