@@ -11,13 +11,19 @@ from quorate.config.availability.ha_state import STILL_RUNNING
 
 FRESH_SECONDS: Final = 30
 DRIFT_SECONDS: Final = 2
-DEFAULTS: Final = {"state": "started", "max_restart": 1, "max_relocate": 1, "failback": True}
+DEFAULTS: Final = {
+    "state": "started",
+    "max_restart": 1,
+    "max_relocate": 1,
+    "failback": True,
+    "auto-rebalance": True,
+}
 """Of a resource whose section does not say it."""
 INACTIVE_STATES: Final = ("stopped", "freeze", "error", "request_start")
 """Service states for which an LRM needs neither its lock nor its watchdog."""
 
 _ACTIVE: Final = "active"
-_KEYS: Final = ("group", "max_restart", "max_relocate", "failback", "comment")
+_KEYS: Final = ("group", "max_restart", "max_relocate", "failback", "auto-rebalance", "comment")
 
 Entry = dict[str, object]
 

@@ -23,6 +23,7 @@ from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.volumes import replicated_volumes
 from quorate.guests.replication.editing import create_job, update_job
 from quorate.ha import editing as ha_editing
+from quorate.ha.engine.placement.rules import as_positive
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
 from quorate.protection import actions
@@ -162,6 +163,7 @@ class _GuestPlanner:
     def _choose_nodes(self, volumes: Sequence[str]) -> list[str]:
         """Return those that were named or have a job; else all that fit, or for a replica the best one."""
         owner, rule = self._guest.node, self._targets.node_rule(self._vmid)
+        rule = rule and as_positive(rule, self._snapshot.online)
         allowed = rule.nodes if rule is not None and rule.strict else self._snapshot.online
         required = self._request.nodes or [node for node in self._jobs if volumes and node in allowed]
         reasons = {
@@ -261,11 +263,13 @@ class _GuestPlanner:
     def _plan_rule(self, nodes: Sequence[str]) -> None:
         rule, store = self._targets.node_rule(self._vmid), HaStore(self._host)
         text, name = f"restrict it to {', '.join(nodes)}", f"protect-{self._vmid}"
-        if rule is not None and rule.strict and sorted(rule.nodes) == nodes:
+        if rule is not None and rule.strict and not rule.negative and sorted(rule.nodes) == nodes:
             return
         if rule is not None and rule.comment == COMMENT and rule.resources == (self._sid,):
             values = {"nodes": nodes, "strict": True}
-            self._step(text, ha_editing.update_rule, store, "node-affinity", rule.name, values, (), None)
+            self._step(
+                text, ha_editing.update_rule, store, "node-affinity", rule.name, values, ["affinity"], None
+            )
         elif rule is not None or any(each.name == name for each in self._snapshot.preview.view.config.rules):
             self.block(
                 f"HA rule '{rule.name if rule else name}' already exists for it: change that, or omit --nodes"

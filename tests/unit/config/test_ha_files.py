@@ -149,7 +149,7 @@ def test_broken_binding_rule_sets_aside_the_resources_that_it_names(rule):
     "rule",
     [
         "node-affinity: ab\n\tresources vm:100\n\tnodes n1:high\n",
-        "node-affinity: away\n\tresources vm:100\n\tnodes n3\n\taffinity negative\n",
+        "node-affinity: away\n\tresources vm:100\n\tnodes n3\n\taffinity negativ\n",
         "resource-affinity: ab\n\tdisable\n\tresources vm:100,vm:101\n\taffinity negativ\n",
         "#resource-affinity: ab\n\tresources vm:100,vm:101\n\taffinity negative\n",
     ],

@@ -39,15 +39,15 @@ _RESOURCE: Final = SectionType(
         "max_restart": _COUNT,
         "max_relocate": _COUNT,
         "failback": _SWITCH,
+        "auto-rebalance": _SWITCH,
         "group": String(format="pve-configid", optional=True),
         "comment": _TEXT,
     }
 )
 _RULE: Final = {"resources": String(format="pve-ha-resource-id-list"), "disable": _SWITCH, "comment": _TEXT}
-_ONLY_POSITIVE: Final = String(enum=("positive",), optional=True)
-"""Proxmox VE also has negative node rules, which must not be taken for a preference."""
+_NODE_AFFINITY: Final = String(enum=("positive", "negative"), optional=True)
 _RULES: Final = {
-    "node-affinity": SectionType({**_RULE, "nodes": _NODES, "strict": _SWITCH, "affinity": _ONLY_POSITIVE}),
+    "node-affinity": SectionType({**_RULE, "nodes": _NODES, "strict": _SWITCH, "affinity": _NODE_AFFINITY}),
     "resource-affinity": SectionType({**_RULE, "affinity": String(enum=("positive", "negative"))}),
 }
 _GROUP: Final = SectionType({"nodes": _NODES, "restricted": _SWITCH, "nofailback": _SWITCH, "comment": _TEXT})

@@ -98,7 +98,7 @@ def _check_repair(file: HaFile, key: str, entry: Entry, values: Mapping[str, obj
         fault = next(fault for fault in entry.errors if fault.key is None)
         raise HaError(
             f"'{key}' is damaged ({file.format.file}, line {fault.line}: {fault.cause});"
-            f" set its '{needed[0]}' to repair it, or edit the file"
+            f" set its {' and '.join(map(repr, needed))} to repair it, or edit the file"
         )
 
 

@@ -63,7 +63,7 @@ def build_rule(entry: Entry) -> Rule:
     values["resources"] = tuple(dict.fromkeys(values["resources"]))
     if entry.type == "resource-affinity":
         return ResourceRule(**values)
-    values.pop("affinity", None)
+    values["negative"] = values.pop("affinity", None) == "negative"
     return NodeRule(**{**values, "nodes": node_priorities(values["nodes"])})
 
 
@@ -75,6 +75,7 @@ def node_priorities(nodes: Iterable[str]) -> dict[str, int]:
 def _resource(entry: Entry) -> Resource:
     values: dict[str, Any] = {**entry.values, "state": ha.requested_state(entry)}
     values.pop("comment", None)
+    values["auto_rebalance"] = values.pop("auto-rebalance", True)
     return Resource(**values)
 
 

@@ -21,6 +21,7 @@ class Resource:
     max_restart: int = 1
     max_relocate: int = 1
     failback: bool = True
+    auto_rebalance: bool = True
     group: str | None = None
 
 
@@ -32,6 +33,8 @@ class NodeRule:
     resources: tuple[str, ...]
     nodes: Mapping[str, int]
     strict: bool = False
+    negative: bool = False
+    """``nodes`` are those to avoid. Compiled constraints contain only the equivalent positive rules."""
     disable: bool = False
     comment: str | None = None
 

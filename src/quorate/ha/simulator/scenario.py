@@ -66,6 +66,7 @@ def parse_scenario(inputs: object, *, percent: bool) -> Scenario:
             max_restart=int(number(raw.get("max_restart", 1), "max_restart")),
             max_relocate=int(number(raw.get("max_relocate", 1), "max_relocate")),
             failback=bool(number(raw.get("failback", 1), "failback")),
+            auto_rebalance=bool(number(raw.get("auto-rebalance", 1), "auto-rebalance")),
             group=str(raw["group"]) if raw.get("group") else None,
         )
     config = HaConfig(
@@ -125,8 +126,16 @@ def _rule(raw: dict[str, Any]) -> Rule:
         == "node-affinity"
     ):
         strict = bool(number(raw.get("strict", 0), "strict"))
+        sign = _choice(
+            raw.get("affinity", "positive"), ("positive", "negative"), f"affinity of rule '{name}'"
+        )
         return NodeRule(
-            name=name, resources=resources, nodes=_priorities(raw), strict=strict, disable=disable
+            name=name,
+            resources=resources,
+            nodes=_priorities(raw),
+            strict=strict,
+            negative=sign == "negative",
+            disable=disable,
         )
     affinity = _choice(raw.get("affinity"), ("positive", "negative"), f"affinity of rule '{name}'")
     return ResourceRule(name=name, resources=resources, affinity=affinity, disable=disable)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from itertools import accumulate
 from math import fsum, sqrt
 from typing import Final
@@ -41,8 +41,13 @@ class Balancer:
         self._rounds = 0
         self._counted_at: float | None = None
 
-    def propose(self, selector: Selector, settings: HaSettings, now: float) -> Iterator[Move]:
-        """Count this round, and return the worthwhile moves, best first, if balancing is due."""
+    def propose(
+        self, selector: Selector, settings: HaSettings, now: float, exempt: Set[str] = frozenset()
+    ) -> Iterator[Move]:
+        """Count this round, and return the worthwhile moves, best first, if balancing is due.
+
+        The ``exempt`` resources stay, and so do their partners.
+        """
         usage = selector.usage
         if (
             not settings.auto_rebalance
@@ -59,11 +64,13 @@ class Balancer:
         if self._rounds < max(1, settings.rebalance_hold_rounds):
             return iter(())
         self._rounds = 0
-        return self._moves(selector, settings, before)
+        return self._moves(selector, settings, before, exempt)
 
-    def _moves(self, selector: Selector, settings: HaSettings, before: float) -> Iterator[Move]:
+    def _moves(
+        self, selector: Selector, settings: HaSettings, before: float, exempt: Set[str]
+    ) -> Iterator[Move]:
         for move in rank_moves(
-            selector, use_topsis=settings.rebalance_method == "topsis", scaled=self._scaled
+            selector, use_topsis=settings.rebalance_method == "topsis", scaled=self._scaled, exempt=exempt
         ):
             if move.after >= before or (before - move.after) / before < settings.rebalance_margin / 100:
                 return
@@ -80,10 +87,12 @@ def imbalance(loads: Sequence[float], *, scaled: bool) -> float:
     return variation / sqrt(count - 1) if scaled else variation
 
 
-def rank_moves(selector: Selector, *, use_topsis: bool, scaled: bool) -> Iterator[Move]:
+def rank_moves(
+    selector: Selector, *, use_topsis: bool, scaled: bool, exempt: Set[str] = frozenset()
+) -> Iterator[Move]:
     """Yield every move that the rules allow, best first, whether or not it is an improvement."""
     usage = selector.usage
-    candidates = list(_candidates(selector))
+    candidates = list(_candidates(selector, exempt))
     if not candidates:
         return
     cpu, memory = usage.utilization(starting=False)
@@ -133,7 +142,7 @@ def _node_loads(cpu: Sequence[float], memory: Sequence[float]) -> list[float]:
     return [(c + m) / 2 for c, m in zip(cpu, memory, strict=True)]
 
 
-def _candidates(selector: Selector) -> Iterator[_Candidate]:
+def _candidates(selector: Selector, exempt: Set[str]) -> Iterator[_Candidate]:
     usage = selector.usage
     index = {node: number for number, node in enumerate(usage.nodes)}
     node_cpus = [usage.load.nodes[node].max_cpu for node in usage.nodes]
@@ -143,9 +152,14 @@ def _candidates(selector: Selector) -> Iterator[_Candidate]:
     for sid, node in sorted(started.items()):
         if sid in seen:
             continue
-        sids = tuple(other for other in selector.constraints.together.get(sid, (sid,)) if other in started)
+        together = selector.constraints.together.get(sid, (sid,))
+        sids = tuple(other for other in together if other in started)
         seen.update(sids)
-        if node not in index or any(started[other] != node for other in sids):
+        if (
+            node not in index
+            or not exempt.isdisjoint(together)
+            or any(started[other] != node for other in sids)
+        ):
             continue
         if targets := [index[target] for target in selector.targets(sid) if target != node]:
             cpus, whole_nodes, memory = _size(usage, sids)

@@ -143,7 +143,9 @@ class Chooser:
             self._balancer = Balancer(scaled=self._policy.percent_imbalance)
             return None
         selector = yield from self._loaded_selector()
-        for move in islice(self._balancer.propose(selector, settings, self._now), MAX_BALANCE_MOVES):
+        resources, services = self._config.resources, self._status.service_status
+        exempt = {sid for sid, each in resources.items() if not each.auto_rebalance and sid in services}
+        for move in islice(self._balancer.propose(selector, settings, self._now, exempt), MAX_BALANCE_MOVES):
             if (yield from self._can_move(move)):
                 return move
         return None

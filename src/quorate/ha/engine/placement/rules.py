@@ -13,6 +13,8 @@ from quorate.config.availability.ha_model import Group, HaConfig, NodeRule, Reso
 FALLBACK_PRIORITY: Final = -1
 """The priority of the nodes that a non-strict rule does not list."""
 
+_NEGATIVE_PRIORITIES: Final = "a negative node affinity rule cannot have node priorities"
+_NO_NODE_LEFT: Final = "a negative node affinity rule cannot list all nodes of the cluster"
 _TOO_FEW_RESOURCES: Final = "rule is ineffective as there are less than two resources"
 _TOO_MANY_RESOURCES: Final = "rule defines more resources than available nodes"
 _SHARED: Final = "rule shares two or more resources with a {} resource affinity rule"
@@ -104,11 +106,19 @@ def apply_groups(config: HaConfig) -> HaConfig:
     return replace(config, resources=resources, rules=kept + generated, groups=())
 
 
+def as_positive(rule: NodeRule, nodes: Iterable[str]) -> NodeRule:
+    """Return the positive rule that has the same effect in a cluster of these nodes."""
+    if not rule.negative:
+        return rule
+    return replace(rule, nodes={node: 0 for node in sorted(nodes) if node not in rule.nodes}, negative=False)
+
+
 def check_rules(
     rules: Iterable[Rule], nodes: Collection[str], *, merge_sets: bool = True
 ) -> list[RuleProblem]:
     """Check the enabled rules against each other. A rule with a problem must not be applied."""
-    index = _RuleIndex(rules, merge_sets)
+    rules = tuple(rules)
+    index = _RuleIndex(rules, nodes, merge_sets)
     failures = (
         *_check_single_node_rule(index),
         *_check_sizes(index, len(nodes)),
@@ -117,7 +127,10 @@ def check_rules(
         *_check_positive_node_rules(index),
         *_check_negative_node_rules(index),
     )
-    return list(dict.fromkeys(RuleProblem(rule.name, "resources", text) for rule, text in failures))
+    problems = [RuleProblem(rule.name, "nodes", text) for rule, text in _check_avoided_nodes(rules, nodes)]
+    return problems + list(
+        dict.fromkeys(RuleProblem(rule.name, "resources", text) for rule, text in failures)
+    )
 
 
 def check_node_names(entries: Iterable[Rule | Group], nodes: Collection[str]) -> list[str]:
@@ -142,7 +155,7 @@ def compile_rules(
     """
     problems = check_rules(rules, nodes, merge_sets=merge_sets)
     dropped = {problem.rule for problem in problems}
-    index = _RuleIndex((rule for rule in rules if rule.name not in dropped), merge_sets)
+    index = _RuleIndex((rule for rule in rules if rule.name not in dropped), nodes, merge_sets)
 
     node_rules = {sid: found[0] for sid, found in index.node_rules_by_sid.items()}
     together: dict[str, tuple[str, ...]] = {}
@@ -179,7 +192,7 @@ class _PositiveSet:
 class _RuleIndex:
     """The enabled rules by kind and by resource."""
 
-    def __init__(self, rules: Iterable[Rule], merge_sets: bool) -> None:
+    def __init__(self, rules: Iterable[Rule], nodes: Collection[str], merge_sets: bool) -> None:
         self.resource_rules: list[ResourceRule] = []
         self.node_rules_by_sid: dict[str, list[NodeRule]] = {}
         for rule in rules:
@@ -188,8 +201,9 @@ class _RuleIndex:
             if isinstance(rule, ResourceRule):
                 self.resource_rules.append(rule)
             else:
+                resolved = as_positive(rule, nodes)
                 for sid in dict.fromkeys(rule.resources):
-                    self.node_rules_by_sid.setdefault(sid, []).append(rule)
+                    self.node_rules_by_sid.setdefault(sid, []).append(resolved)
         self.negative = [rule for rule in self.resource_rules if rule.affinity == "negative"]
         positive = [rule for rule in self.resource_rules if rule.affinity == "positive" and rule.resources]
         self.positive_sets = _connect(positive, merge_sets)
@@ -217,6 +231,15 @@ def _connect(rules: Iterable[ResourceRule], merge_sets: bool) -> list[_PositiveS
 
 
 _Failures = Iterator[tuple[Rule, str]]
+
+
+def _check_avoided_nodes(rules: Iterable[Rule], nodes: Collection[str]) -> _Failures:
+    for rule in rules:
+        if isinstance(rule, NodeRule) and rule.negative and not rule.disable:
+            if any(rule.nodes.values()):
+                yield rule, _NEGATIVE_PRIORITIES
+            if all(node in rule.nodes for node in nodes):
+                yield rule, _NO_NODE_LEFT
 
 
 def _check_single_node_rule(index: _RuleIndex) -> _Failures:

@@ -56,14 +56,19 @@ def _create(ctx: Context, sid: str, type: str | None = None, **values: object) -
     sid = store.resolve(sid)
     if type not in (None, sid.partition(":")[0]):
         raise HaError(f"type '{type}' does not match the resource ID '{sid}'")
-    editing.add_resource(store, sid, values)
+    editing.add_resource(store, sid, _file_keys(values))
 
 
 def _update(
     ctx: Context, sid: str, delete: list[str] | None = None, digest: str | None = None, **values: object
 ) -> None:
     store = open_store(ctx)
-    editing.update_resource(store, store.resolve(sid), values, delete or (), digest)
+    editing.update_resource(store, store.resolve(sid), _file_keys(values), delete or (), digest)
+
+
+def _file_keys(values: dict[str, object]) -> dict[str, object]:
+    """Handlers get hyphens as underscores, and ``resources.cfg`` has keys with either."""
+    return {key if key in _OPTIONS else key.replace("_", "-"): value for key, value in values.items()}
 
 
 def _delete(ctx: Context, sid: str, purge: bool = True) -> None:
@@ -130,6 +135,11 @@ _OPTIONS: Final[Parameters] = {
     ),
     "failback": Boolean(
         description="Move the guest back when a node with a higher priority returns.",
+        default=True,
+        optional=True,
+    ),
+    "auto-rebalance": Boolean(
+        description="Let automatic balancing move the guest, and those that a rule keeps together with it.",
         default=True,
         optional=True,
     ),

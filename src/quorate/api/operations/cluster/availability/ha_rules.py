@@ -114,12 +114,15 @@ _OPTIONS: Final[Parameters] = {
         optional=True,
     ),
     "strict": Boolean(
-        description="For node-affinity: never use other nodes, even if none of these is online.",
+        description="For node-affinity: keep the resources down rather than break the rule.",
         default=False,
         optional=True,
     ),
     "affinity": String(
-        description="For resource-affinity: keep the resources on one node (positive) or apart (negative).",
+        description=(
+            "For node-affinity: use the nodes (positive, the default) or avoid them (negative)."
+            " For resource-affinity: keep the resources on one node (positive) or apart (negative)."
+        ),
         enum=("positive", "negative"),
         optional=True,
     ),
