@@ -36,7 +36,7 @@ def publish_status(host, ahead=0, **changes):
     status = {"master_node": "n1", "timestamp": now, "node_status": nodes, "service_status": services}
     put(host, "ha/manager_status", status | changes)
     for node in nodes:
-        agent = {"state": "active", "mode": "active", "results": {}, "protocol": 1}
+        agent = {"state": "active", "mode": "active", "results": {}, "protocol": 2}
         put(host, f"nodes/{node}/lrm_status", agent | {"timestamp": now - 70 * (node == "n3")})
 
 

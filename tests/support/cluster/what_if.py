@@ -4,7 +4,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from quorate.config.availability.ha_model import HaConfig, Resource
-from quorate.config.availability.ha_state import AgentStatus, ManagerStatus, Service
+from quorate.config.availability.ha_state import PROTOCOL, AgentStatus, ManagerStatus, Service
 from quorate.corosync.expected_votes import Count
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.ha.engine.trust import Ballot
@@ -24,7 +24,7 @@ class Cluster(Preview):
             node: AgentStatus(
                 state="active" if node in owners.values() else "wait_for_agent_lock",
                 timestamp=NOW,
-                protocol=1,
+                protocol=PROTOCOL,
             )
             for node in nodes
         }

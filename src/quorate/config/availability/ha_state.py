@@ -15,8 +15,11 @@ from quorate.base.dataclass import dataclass
 MAX_FILE_SIZE: Final = 1024 * 1024
 """pmxcfs refuses larger files."""
 
-PROTOCOL: Final = 1
-"""The value of `AgentStatus.protocol` that our LRM publishes."""
+PROTOCOL: Final = 2
+"""The value of `AgentStatus.protocol` that our LRM publishes. Up to 0.4 it was 1.
+
+With 2, a node knows negative node affinity and ``auto-rebalance``, and publishes ``failed_moves``.
+"""
 
 ServiceState = Literal[
     "stopped", "request_stop", "request_start", "request_start_balance", "started",
@@ -147,6 +150,15 @@ class JobResult:
     """Ours: why the job failed."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailedMoves:
+    """How many moves of a guest have failed in a row, with the target and error of the last."""
+
+    count: int
+    target: str | None = None
+    message: str | None = None
+
+
 @dataclass(slots=True, kw_only=True)
 class AgentStatus:
     """The content of ``nodes/NODE/lrm_status``."""
@@ -168,6 +180,8 @@ class AgentStatus:
     """Ours: the LRM stopped all managed guests before it exited."""
     acquisition: str | None = None
     """Ours: the acquisition of the agent lock for which the LRM has published timers."""
+    failed_moves: dict[str, FailedMoves] = field(default_factory=dict)
+    """Ours: by SID, for as long as the master keeps ordering them."""
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
@@ -255,6 +269,9 @@ def parse_agent_status(data: bytes) -> AgentStatus:
         unavailable=_text(raw.pop("unavailable", None)),
         guests_stopped=bool(_number(raw.pop("guests_stopped", None))),
         acquisition=_text(raw.pop("acquisition", None)),
+        failed_moves={
+            sid: _parse_failed_moves(entry) for sid, entry in _object(raw.pop("failed_moves", None)).items()
+        },
         extra=raw,
     )
 
@@ -272,6 +289,10 @@ def agent_status_json(status: AgentStatus, *, messages: bool = True) -> dict[str
         results[uid] = {"sid": result.sid, "state": result.state, "exit_code": int(result.exit_code)}
         if messages and result.message:
             results[uid]["message"] = result.message
+    failed_moves = {
+        sid: _present(count=each.count, target=each.target, message=each.message if messages else None)
+        for sid, each in status.failed_moves.items()
+    }
     return {
         **status.extra,
         "state": status.state,
@@ -285,6 +306,7 @@ def agent_status_json(status: AgentStatus, *, messages: bool = True) -> dict[str
             unavailable=status.unavailable,
             guests_stopped=1 if status.guests_stopped else None,
             acquisition=status.acquisition,
+            failed_moves=failed_moves or None,
         ),
     }
 
@@ -366,6 +388,15 @@ def _parse_result(entry: Any) -> JobResult | None:
         return None
     sid, state = _text(raw.get("sid")) or "", _text(raw.get("state")) or ""
     return JobResult(sid=sid, state=state, exit_code=code, message=_text(raw.get("message")))
+
+
+def _parse_failed_moves(entry: Any) -> FailedMoves:
+    raw = _object(entry)
+    return FailedMoves(
+        count=_number(raw.get("count")) or 0,
+        target=_text(raw.get("target")),
+        message=_text(raw.get("message")),
+    )
 
 
 def _load(data: bytes, name: str) -> dict[str, Any]:

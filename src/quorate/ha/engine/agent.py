@@ -19,6 +19,7 @@ from quorate.ha.engine.effects import (
 )
 from quorate.ha.engine.guarded_lock import GuardedLock
 from quorate.ha.engine.jobs import Jobs
+from quorate.ha.engine.move_history import MoveHistory
 from quorate.ha.engine.placement.assignments import Assignments
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.view import ClusterView
@@ -39,6 +40,7 @@ class Agent:
         self.guests_stopped = False
         self.lock = GuardedLock(agent_lock(node), policy)
         self.jobs = Jobs(node, policy)
+        self.moves = MoveHistory()
         self.view = ClusterView(
             wall_time=0, quorate=False, members={}, owners={}, config=HaConfig(), manager=None
         )
@@ -186,6 +188,7 @@ class Agent:
             unavailable=unavailable,
             guests_stopped=self.guests_stopped,
             acquisition=self.lock.timers.acquisition,
+            failed_moves=dict(self.moves.failed) if self._policy.explain else {},
         )
         if not always and status == self._published:
             return True

@@ -85,6 +85,7 @@ class Lrm:
             and not (agent.has_active_services or agent.jobs.busy)
         ):
             yield from agent.release()
+        agent.moves.update(agent.assignments, agent.jobs.results, now)
         if agent.state != "lost_agent_lock" or policy.explain:
             yield from agent.publish(always=regular)
         yield from agent.announce_reset()
