@@ -11,6 +11,7 @@ from quorate.ha.engine.disarm import defers_disarm, step_disarm
 from quorate.ha.engine.effects import EffectError, Report, Steps, WriteManagerStatus
 from quorate.ha.engine.group_conversion import GroupConversion
 from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.older_nodes import move_may_kill
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.reasons import explain_nodes, explain_services
 from quorate.ha.engine.recovery import Fencing
@@ -124,7 +125,10 @@ class Master:
 
     def _balance(self) -> Steps[None]:
         master = self._state
-        if (move := (yield from master.chooser.balance())) is not None:
+        staying = (
+            sid for sid, each in master.services.items() if move_may_kill(sid, each, master.view.agents)
+        )
+        if (move := (yield from master.chooser.balance(staying))) is not None:
             yield from Report(
                 f"auto rebalance - moving '{move.sid}' to node '{move.target}' lowers the imbalance "
                 f"from {move.before:.2f} to {move.after:.2f}",

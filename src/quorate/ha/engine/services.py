@@ -15,6 +15,7 @@ from quorate.config.availability.ha_state import (
 )
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.older_nodes import move_may_kill
 from quorate.ha.engine.placement.selection import Selection
 from quorate.ha.engine.protection import (
     confirm_off_hint,
@@ -229,6 +230,12 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
         master.waits[sid] = Wait(
             f"it should leave node '{service.node}', but no node fits ({selection.reason})"
         )
+    elif selection.node != service.node and (container := _failback_victim(master, sid)):
+        master.waits[sid] = Wait(
+            f"it returns to node '{selection.node}' after the upgrade of node '{service.node}', whose version"
+            f" kills {container} if its shutdown takes over 180 s; to move it now, run"
+            f" 'ha-manager relocate {container} {selection.node}'"
+        )
     elif selection.node != service.node:
         yield from _begin_move(master, sid, service, selection)
     elif failed is not None:
@@ -236,6 +243,25 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
     is_home = service.state == "started" and service.maintenance_node == service.node
     if is_home and master.nodes.state(service.node) == "online":
         service.maintenance_node = None
+
+
+def _failback_victim(master: MasterState, sid: str) -> str | None:
+    """Return the container that a move of the service and its partners could kill, if the move can wait."""
+    constraints, services, node = master.chooser.constraints, master.services, master.services[sid].node
+    together = [each for each in constraints.together.get(sid, (sid,)) if each in services]
+    opponents = (services[each] for each in constraints.opponents(sid) if each in services)
+    if (
+        master.nodes.state(node) != "online"
+        or not constraints.permits(sid, node)
+        or any(
+            services[each].node != node or services[each].target
+            for each in together
+            if services[each].state != "stopped"
+        )
+        or any(node in (each.node, each.target) and each.state != "stopped" for each in opponents)
+    ):
+        return None
+    return next((each for each in together if move_may_kill(each, services[each], master.view.agents)), None)
 
 
 def _start_failed(master: MasterState, sid: str, service: Service, result: JobResult) -> Steps[None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -136,7 +136,7 @@ class Chooser:
                 return other
         return selection
 
-    def balance(self) -> Steps[Move | None]:
+    def balance(self, staying: Iterable[str] = ()) -> Steps[Move | None]:
         """Count a regular round, and return the move that automatic balancing asks for, if any."""
         settings = self._config.settings
         if not settings.auto_rebalance or settings.scheduler == "basic":
@@ -145,6 +145,7 @@ class Chooser:
         selector = yield from self._loaded_selector()
         resources, services = self._config.resources, self._status.service_status
         exempt = {sid for sid, each in resources.items() if not each.auto_rebalance and sid in services}
+        exempt.update(staying)
         for move in islice(self._balancer.propose(selector, settings, self._now, exempt), MAX_BALANCE_MOVES):
             if (yield from self._can_move(move)):
                 return move
