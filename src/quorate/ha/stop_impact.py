@@ -98,8 +98,15 @@ def _read_and_describe(host: Host, nodes: Collection[str]) -> list[str]:
 def _moves(forecast: Forecast, sids: Collection[str], action: str) -> Iterator[str]:
     guests = [guest for guest in forecast.guests if guest.sid in sids]
     for target in forecast.targets:
-        if arriving := [guest.sid for guest in guests if guest.target == target.node]:
+        if arriving := [
+            guest.sid for guest in guests if guest.target == target.node and guest.cause != "master"
+        ]:
             yield f"{list_names(arriving)} will be {action} {target.node}"
+    uncertain = [guest for guest in guests if guest.cause == "master"]
+    for guest in uncertain[:MAX_NAMES]:
+        yield f"{guest.sid} may stay DOWN: {guest.reason}"
+    if len(uncertain) > MAX_NAMES:
+        yield f"{len(uncertain) - MAX_NAMES} more guests may stay DOWN: see 'ha-manager what-if'"
     down = [guest for guest in guests if guest.outcome == "down"]
     for guest in down[:MAX_NAMES]:
         yield f"{guest.sid} will stay DOWN: {guest.reason}"

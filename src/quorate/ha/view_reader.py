@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
+from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import VERSION_KEY
 from quorate.config import datacenter
 from quorate.config.availability.ha import (
@@ -66,6 +67,7 @@ class ViewReader:
         agents = self._agents(members)
         manager = self._manager()
         confirmed_off = powered_off(self._cfs)
+        versions = self._versions()
         return ClusterView(
             wall_time=int(time.time()),
             members=members,
@@ -74,7 +76,8 @@ class ViewReader:
             owners=self._owners(),
             config=self._config(),
             commands=command_lines(decode(self._content(COMMANDS_FILE))),
-            versions=self._versions(),
+            versions=versions,
+            proxmox=self._proxmox(versions, agents).intersection(members),
             powered_off=confirmed_off,
             trust=(trust := read_trust(self._host, confirmed_off)),
             quorate=quorate and not trust.lost and self._cfs.quorate(),
@@ -109,6 +112,11 @@ class ViewReader:
             contents,
             lambda: parse_config(**{name: decode(data) for name, data in contents.items()}),
         )
+
+    def _proxmox(self, versions: Mapping[str, str], agents: Mapping[str, AgentStatus]) -> frozenset[str]:
+        """An offline node's version is lost when pmxcfs restarts, but its ``lrm_status`` is not."""
+        silent = (node for node, agent in agents.items() if not agent.protocol and node not in versions)
+        return frozenset(silent) | proxmox_nodes(self._cfs)
 
     def _versions(self) -> dict[str, str]:
         versions = {}

@@ -77,7 +77,12 @@ class Failovers:
             return answers.stays_down("pve-ha-crm runs on no other node")
         if blockers := list(snapshot.start_blockers(vmid, target)):
             return _cannot_start(target, "; ".join(blockers))
-        doubts = [forecast.reason] if forecast.cause == "memory" else []
+        doubts = [forecast.reason] if forecast.cause in ("memory", "master") else []
+        doubts += [
+            f"an HA master of Proxmox VE may choose {node}, where it cannot start: {blocker}"
+            for node in forecast.candidates
+            if node != target and (blocker := next(snapshot.start_blockers(vmid, node), None))
+        ]
         doubts += [
             f"storage '{name}' is full on {target}"
             for name in snapshot.storages_of(vmid)
@@ -99,6 +104,11 @@ class Failovers:
             if target in snapshot.proxmox and not doubts:
                 return answers.not_checkable(
                     f"unknown, because HA would choose {target}, which runs Proxmox VE and is not checked"
+                )
+            if not doubts and (unchecked := view.proxmox.intersection(forecast.candidates)):
+                return answers.not_checkable(
+                    f"unknown, because HA may choose {min(unchecked)},"
+                    " which runs Proxmox VE and is not checked"
                 )
             return answers.restarts(target, seconds, None, doubts)
         replica = self._replica(vmid, forecast.node, target)

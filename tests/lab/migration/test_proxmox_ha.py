@@ -29,6 +29,7 @@ def cluster(laboratories, tmp_path_factory):
         sh(n2, f"qm create 100 {VM} --scsi0 local:0.01; echo replicated | dd of={DISK} conv=notrunc")
         sh(n2, "systemctl stop pvescheduler; pvesr create-local-job 100-0 n3; pvesr run --id 100-0")
         sh(n2, "ha-manager add vm:100")
+        sh(n2, "ha-manager rules add node-affinity pair --resources vm:100 --nodes n2,n3 --strict 1")
         cluster.wait_service("vm:100", n1, state="started", running=1)
         cluster.make_master(n1)
         sh(n1, "rm /etc/pve/nodes/n3/replicas/100")

@@ -170,7 +170,7 @@ def test_doctor_reports_each_problem_alone(prepare, kind, evidence):
 
 
 def test_every_ha_problem_has_a_case():
-    elsewhere = {Kind.HA_SLOW_FAILOVER}  # test_failover_time.py
+    elsewhere = {Kind.HA_MOVE_FAILING, Kind.HA_SLOW_FAILOVER}  # test_failover_time.py
     assert {kind for _, kind, _ in PROBLEMS} | elsewhere == {
         kind for kind in Kind if kind.name.startswith("HA_")
     }

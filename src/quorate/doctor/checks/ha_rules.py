@@ -166,13 +166,13 @@ def _majority(facts: HaFacts) -> Iterator[Trouble]:
 
 
 def _failover(facts: HaFacts) -> Iterator[Trouble]:
-    """Report guests whose failover is blocked by storage, rules or nodes. Other checks cover the rest."""
+    """Report guests whose failover storage, rules, nodes or the master can block; not the other causes."""
     resources = facts.view.config.resources
     down = [
         guest
         for _, forecast in sorted(facts.forecasts.items())
         for guest in forecast.guests
-        if guest.cause in {"storage", "rules", "nodes"} and resources[guest.sid].state == "started"
+        if guest.cause in {"storage", "rules", "nodes", "master"} and resources[guest.sid].state == "started"
     ]
     if down:
         evidence = _lines(f"{guest.sid} on {guest.node}: {guest.reason}" for guest in down)

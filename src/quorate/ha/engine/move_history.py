@@ -1,4 +1,4 @@
-"""An LRM's count of the moves that failed in a row. A master of Proxmox VE neither counts nor explains them."""
+"""An LRM's count of the moves that failed in a row. A master of Proxmox VE records none of them."""
 
 from __future__ import annotations
 

@@ -58,6 +58,8 @@ class ClusterView:
     """The lines of ``crm_commands``, read without a lock."""
     versions: Mapping[str, str] = field(default_factory=dict)
     """The pve-manager version that each node reports."""
+    proxmox: frozenset[str] = frozenset()
+    """The members that run Proxmox VE, online or not."""
     trust: QuorumTrust = field(default_factory=QuorumTrust)
     powered_off: frozenset[str] = frozenset()
     """Nodes that a fence agent or the administrator confirmed to be off, and that have not returned."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import field, replace
 from itertools import count
 from typing import Any, Final, Literal
@@ -12,13 +12,14 @@ from quorate.config.availability.ha_state import MOVING, AgentStatus, ManagerSta
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm
 from quorate.ha.engine.nodes import FENCE_DELAY, SILENCE_LIMIT
+from quorate.ha.engine.other_masters import OtherMasters
 from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.engine.placement.schedulers import Usage
 from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import ClusterView, Load, QuorumTrust
 
 Cause = Literal[
-    "memory", "storage", "rules", "nodes", "quorum", "unprotected", "unmanaged", "disarmed", "error"
+    "memory", "storage", "rules", "nodes", "quorum", "unprotected", "unmanaged", "disarmed", "error", "master"
 ]
 ReadBlockers = Callable[[str, bool], Mapping[str, str]]
 """Takes the SID and ``recovery`` of the effect of that name."""
@@ -51,6 +52,8 @@ class GuestForecast:
     target: str | None = None
     cause: Cause | None = None
     memory_shortfall: int = 0
+    candidates: tuple[str, ...] = ()
+    """All nodes that a master of Proxmox VE could choose."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +109,7 @@ def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outag
 
     usage = Usage("basic", survivors if quorate else (), status.service_status, view.owners, load)
     guests, targets = _account_memory(guests, usage)
+    guests = list(_under_other_masters(guests, view, blockers, outage))
     guests.sort(key=lambda guest: (guest.outcome != "down", guest.cause == "unmanaged", guest.cause is None))
     return Forecast(
         outage=outage, guests=tuple(guests), targets=targets, reset_nodes=reset, armed_nodes=armed
@@ -246,6 +250,26 @@ class _Simulation:
             case effects.Report(message, ("recover", str(sid), _, str())):
                 self._explanations[sid] = message.partition(", because ")[2]
         return None
+
+
+def _under_other_masters(
+    guests: list[GuestForecast], view: ClusterView, blockers: ReadBlockers, outage: Outage
+) -> Iterator[GuestForecast]:
+    """Give the cause ``master`` to the guests whose recovery depends on which node is the master."""
+    recovery, remaining = outage.kind != "evacuation", view.members.keys() - outage.nodes
+    others = OtherMasters(
+        view,
+        masters=remaining if recovery else view.members,
+        targets=[node for node in remaining if view.members[node] or node in view.proxmox],
+        blockers=lambda sid: blockers(sid, recovery),
+    )
+    for guest in guests:
+        if guest.target is not None and (risk := others.risk(guest.sid)):
+            yield replace(guest, cause="master", reason=f"{guest.reason}; {risk}" if guest.cause else risk)
+        elif guest.target is not None and (candidates := others.candidates(guest.sid)):
+            yield replace(guest, candidates=candidates)
+        else:
+            yield guest
 
 
 def _is_managed(view: ClusterView, sid: str) -> bool:

@@ -194,7 +194,8 @@ def test_rule_is_added_changed_and_removed(api, world):
         ({"nodes": ""}, "no nodes were specified"),
         ({"nodes": "n1,x,y:2"}, "cannot use non-existent node(s) x, y."),
         ({"nodes": "n1:1,n1:2"}, "node 'n1' is listed more than once"),
-        ({"affinity": "negative"}, "negative"),
+        ({"affinity": "negative", "nodes": "n1:2"}, "cannot have node priorities"),
+        ({"affinity": "negative", "nodes": "n1,n2,n3"}, "cannot list all nodes"),
         ({"resources": "vm:100,vm:101"}, "Rule 'new' is invalid. {'resources': 'at least one resource is"),
     ],
 )
@@ -205,6 +206,33 @@ def test_invalid_rule_is_refused(api, world, params, message):
     error = refusal(api, "POST", "/cluster/ha/rules", **rule)
     assert message in f"{error.message} {error.errors}"
     assert world.read("ha/rules.cfg") == APART
+
+
+def test_negative_node_rule_is_refused_until_all_members_know_it(api, world):
+    world.write("ha/resources.cfg", THREE)
+    world.set_agent("n3", protocol=1)
+    world.set_members(n1=True, n2=True, n3=False)
+    rule = {"rule": "away", "type": "node-affinity", "resources": "vm:100", "nodes": "n2", "strict": 1}
+    error = refusal(api, "POST", "/cluster/ha/rules", **rule, affinity="negative")
+    assert "n3 (quorate 0.4 or older) would neither start nor recover" in error.message
+    world.set_agent("n3", protocol=2)
+    api("POST", "/cluster/ha/rules", **rule, affinity="negative")
+    assert "'away' excludes" in refusal(api, "POST", "/cluster/ha/resources/100/migrate", node="n2").message
+    world.set_agent("n3", protocol=1)
+    assert "negative rule 'away'" in entries(api)["fencing"]["problems"][0]
+    api("PUT", "/cluster/ha/rules/away", type="node-affinity", disable=1)
+    assert "problems" not in entries(api)["fencing"]
+
+
+def test_auto_rebalance_is_stored_shown_and_deleted(api, world):
+    api("POST", "/cluster/ha/resources", sid="100", **{"auto-rebalance": 0})
+    assert "\tauto-rebalance 0\n" in world.read("ha/resources.cfg")
+    assert entries(api)["service:vm:100"]["auto-rebalance"] == 0
+    world.write("datacenter.cfg", "crs: ha=static,ha-auto-rebalance=1\n")
+    world.set_agent("n3", protocol=1)
+    assert "would ignore 'auto-rebalance 0'" in entries(api)["fencing"]["problems"][0]
+    api("PUT", "/cluster/ha/resources/100", delete="auto-rebalance")
+    assert entries(api)["service:vm:100"]["auto-rebalance"] == 1
 
 
 def test_broken_rule_is_listed_and_can_be_disabled_or_repaired(api, world):

@@ -30,7 +30,7 @@ def what_if_command(settings: Settings) -> Command:
         },
         statuses={
             0: "all managed guests would be recovered",
-            NOT_COVERED: "quorum would be lost, or a managed guest would stay down or lack memory",
+            NOT_COVERED: "quorum would be lost, or a managed guest could stay down or lack memory",
         },
     )
 
@@ -67,6 +67,8 @@ def _run(settings: Settings, params: dict[str, Any]) -> int:
 def _result(guest: Mapping[str, Any]) -> str:
     if guest["outcome"] == "down":
         return "DOWN"
+    if guest.get("cause") == "master":
+        return "UNCERTAIN"
     return f"{'restarted on' if guest['outcome'] == 'restarted' else 'moved to'} {guest['target']}"
 
 

@@ -64,11 +64,12 @@ def _known(entry: dict[str, object]) -> dict[str, object]:
 
 def _summary(forecast: Forecast, guests: list[GuestForecast], endangered: str) -> str:
     counts: Counter[str | None] = Counter(
-        guest.cause if guest.cause in {"memory", "unmanaged"} else guest.outcome for guest in guests
+        guest.cause if guest.cause in {"memory", "master", "unmanaged"} else guest.outcome for guest in guests
     )
     labels = {
         "restarted": "restarted",
         "memory": "restarted without enough memory",
+        "master": "uncertain",
         "moved": "moved while stopped",
         "down": "down",
         "unmanaged": "down and not managed",
@@ -101,10 +102,13 @@ _GUEST: Final = Object(
         ),
         "target": String(description="Its new node.", optional=True),
         "cause": String(
-            description="The kind of problem. 'storage' includes devices; with 'memory' HA tries the start.",
+            description=(
+                "The kind of problem. 'storage' includes devices; with 'memory' HA tries the start. With"
+                " 'master', the outcome does not hold under a master of Proxmox VE or of an older version."
+            ),
             enum=(
                 *("memory", "storage", "rules", "nodes", "quorum"),
-                *("unprotected", "unmanaged", "disarmed", "error"),
+                *("unprotected", "unmanaged", "disarmed", "error", "master"),
             ),
             optional=True,
         ),
