@@ -162,6 +162,7 @@ class StorageState:
 
     name: str
     failure: str = ""
+    read_only: str = ""
     mountpoint: str | None = None
     missing_tools: Mapping[str, str] = field(default_factory=dict)
     warnings: Mapping[str, str] = field(default_factory=dict)

@@ -34,6 +34,13 @@ def storage_troubles(facts: Facts) -> Iterator[Trouble]:
                 commands,
                 f"storage/{facts.node}/{storage.name}",
             )
+        elif storage.read_only:
+            yield Trouble(
+                Kind.STORAGE_READ_ONLY,
+                f"{subject}: {storage.read_only}",
+                (f"pvesm status --storage {storage.name}  # tests it again",),
+                f"storage/{facts.node}/{storage.name}",
+            )
         for warning, command in storage.warnings.items():
             commands = (f"pvesm list {storage.name}", f"{command}  # if 'vgs' shows free space")
             yield Trouble(

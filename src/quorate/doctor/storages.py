@@ -103,6 +103,7 @@ def _state(status: Status, storage: Storage) -> StorageState:
     return StorageState(
         name=status.storage.name,
         failure=str(error or ""),
+        read_only=status.read_only,
         mountpoint=mountpoint,
         missing_tools={tool: PACKAGES[tool] for tool in missing_tools(storage)},
         warnings={gauge.text: gauge.command for gauge in status.gauges if gauge.level() is not Level.OK},

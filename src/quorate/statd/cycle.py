@@ -36,7 +36,9 @@ from quorate.statd.lost_quorum import LostQuorum
 from quorate.statd.qdevice_alert import QdeviceAlert
 from quorate.statd.storage_alerts import StorageAlerts
 from quorate.statd.strays import Strays
-from quorate.storage.attempts import Attempt, fingerprint, read_attempt
+from quorate.storage.attempts import SANDBOX_MOUNTS, Attempt, fingerprint, read_attempt
+from quorate.storage.backends.files.unmounting import abandoned
+from quorate.storage.identity.monitoring import verified
 from quorate.storage.status import with_cause
 from quorate.storage.usage import (
     LocalStorage,
@@ -74,7 +76,7 @@ class Readers:
     monitors: Monitors | None = None
     """For automatic ballooning; None turns it off."""
     activate: Callable[[Mapping[str, Storage]], None] | None = None
-    """Gets the storages that need to be activated, in every round."""
+    """Gets the storages that need to be activated or unmounted, in every round."""
 
 
 class Cycle:
@@ -199,6 +201,14 @@ class Cycle:
         found = statuses(
             local_storages(self._storages, self._node), mounts, self._settings.root, self._readers.prober.ask
         )
+        found, _ = verified(
+            self._settings,
+            self._node,
+            self._storages,
+            found,
+            self._readers.prober.ask,
+            sandbox=(*SANDBOX_MOUNTS,),
+        )
         self._storage_failures.forget_others(_asking(status.storage) for status in found)
         due, inactive, fingerprints = {}, {}, {}
         for status in found:
@@ -221,7 +231,7 @@ class Cycle:
         self._publish(inactive_storages.KEY, value)
         self._try("save the storages' warnings", lambda: self._alerts.update(found, now))
         if self._readers.activate is not None:
-            self._readers.activate(due)
+            self._readers.activate(due | abandoned(self._settings, self._storages))
 
     def _read_storages(self) -> None:
         content = self._status.read_fresh(storage_config.FILE) or b""

@@ -1,4 +1,4 @@
-"""Publishes the warnings about thin pools, and sends one notification each time a limit is crossed."""
+"""Publishes the warnings about storages, and sends one notification each time a thin pool crosses a limit."""
 
 from __future__ import annotations
 
@@ -45,7 +45,8 @@ class StorageAlerts:
             key: level for key, level in self._levels.items() if level and key.rpartition(":")[0] in pools
         }
         warnings = {status.storage.name: status.warning for status in statuses if status.warning}
-        alerts = Alerts(warnings, dict(self._levels))
+        read_only = {status.storage.name: status.read_only for status in statuses if status.read_only}
+        alerts = Alerts(warnings, dict(self._levels), read_only)
         if alerts != self._saved:
             write_alerts(self._settings, alerts)
             self._saved = alerts

@@ -1,4 +1,7 @@
-"""Activates one storage, in a process that the status daemon starts: ``activate ROOT NODE STORAGE``."""
+"""Activates one storage, in a process that the status daemon starts: ``activate ROOT NODE STORAGE``.
+
+For a storage that has been removed, it unmounts the share.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from quorate.cfs.client import CfsError
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.storage.attempts import Attempt, fingerprint, write_attempt
+from quorate.storage.backends.files import unmounting
 from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError
 from quorate.storage.status import query
@@ -26,8 +30,12 @@ def main(root: str, node: str, name: str) -> int:
     settings = Settings(Path(root))
     host = Host(settings=settings, node=node)
     try:
+        if name in unmounting.abandoned(settings, Storages(host).definitions()):
+            if reason := unmounting.release(host, name):
+                print(f"the removed storage '{name}' stays mounted: {reason}", file=sys.stderr)
+            return int(bool(reason))
         driver = Storages(host).driver(name)
-    except StorageError as err:  # removed meanwhile, or /etc/pve is restarting
+    except (StorageError, OSError) as err:  # removed meanwhile, or /etc/pve is restarting
         print(err, file=sys.stderr)
         return 1
     failure = _activate(driver)

@@ -15,7 +15,7 @@ from quorate.node.usage import Space
 from quorate.storage.usage import Directory, Status
 
 DIRECTORY: Final = "/run/quorate-storage/attempts"
-_SANDBOX_MOUNTS: Final = frozenset({"/boot", "/home", "/root", "/usr"})
+SANDBOX_MOUNTS: Final = frozenset({"/boot", "/home", "/root", "/usr"})
 """The status daemon sees these as mount points even where other processes do not."""
 
 
@@ -30,7 +30,7 @@ def fingerprint(storage: Storage, status: Status, mounted: Set[str]) -> str:
     """Hash the inputs that invalidate a result: options, whether the storage responds, mounts above it."""
     place = status.storage.place
     path = Path(place.path if isinstance(place, Directory) else "/")
-    above = sorted(filter(path.is_relative_to, mounted - _SANDBOX_MOUNTS))
+    above = sorted(filter(path.is_relative_to, mounted - SANDBOX_MOUNTS))
     facts = [
         storage.kind,
         storage.content,

@@ -150,6 +150,10 @@ class Driver(ABC):
         A full storage passes, and so does one that is not meant for disks.
         """
 
+    def accept_identity(self) -> None:
+        """Take what this node finds in the storage's place as the storage from now on."""
+        raise StorageError(f"storages of type '{self.storage.kind}' have no recorded identity")
+
     def check_identity(self, volume: VolumeName) -> None:  # noqa: B027 - optional
         """Raise if this node has another share or LUN in place of the volume's. An inactive one passes."""
 

@@ -15,6 +15,7 @@ from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import fingerprint, read_attempt
+from quorate.storage.identity.monitoring import verified
 from quorate.storage.space import SpaceError
 from quorate.storage.tools import missing_tool_text
 from quorate.storage.traits import traits_of
@@ -34,6 +35,8 @@ class Alerts:
 
     warnings: Mapping[str, str] = field(default_factory=dict)
     levels: Mapping[str, int] = field(default_factory=dict)
+    read_only: Mapping[str, str] = field(default_factory=dict)
+    """Cause and remedy, by storage."""
 
 
 def measure(
@@ -79,7 +82,10 @@ def query(
     with closing(Prober()) as prober:
         while True:
             result = statuses(found, mounts, settings.root, ask)
-            pending = any(isinstance(status.space, SpaceError) and status.space.late for status in result)
+            result, is_incomplete = verified(settings, node, storages, result, ask)
+            pending = is_incomplete or any(
+                isinstance(status.space, SpaceError) and status.space.late for status in result
+            )
             deadline = min(started + timeout, max(answered_at.values(), default=started) + PATIENCE)
             if not pending or time.monotonic() >= deadline:
                 return result
@@ -100,6 +106,7 @@ def read_alerts(settings: Settings) -> Alerts:
         lambda saved: Alerts(
             {name: str(text) for name, text in saved["warnings"].items()},
             {key: int(level) for key, level in saved["levels"].items()},
+            {name: str(text) for name, text in saved.get("read-only", {}).items()},
         )
     )
     return alerts or Alerts()
@@ -109,7 +116,7 @@ def write_alerts(settings: Settings, alerts: Alerts) -> None:
     """Store the alerts. Raises OSError. Readable by all, for the unprivileged API server."""
     # Not flushed: the root file system may be on the very pool that is full
     record = Record(settings.at(ALERTS_FILE), mode=0o644, durable=False)
-    record.write({"warnings": alerts.warnings, "levels": alerts.levels})
+    record.write({"warnings": alerts.warnings, "levels": alerts.levels, "read-only": alerts.read_only})
 
 
 def _with_package(status: Status, storage: Storage) -> Status:

@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import field
+from dataclasses import field, replace
 from pathlib import Path
 from typing import Final
 
@@ -105,6 +105,9 @@ class Status:
     changed_luns: tuple[str, ...] = ()
     """A warning for each LUN of a target that the server has replaced. The other LUNs remain usable."""
 
+    read_only: str = ""
+    """Cause and remedy, if it should be writable and is not."""
+
     @property
     def warning(self) -> str:
         """Empty unless a thin pool is nearly full."""
@@ -151,6 +154,7 @@ def spaces(
 
 def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: Ask) -> list[Status]:
     """Query all storages at once. Paths are below ``root``."""
+    found = [_with_real_mountpoint(storage, mounted, root) for storage in found]
     wrong = {name: SpaceError(problem, absent=True) for name, problem in _mismatches(found, root)}
     plans = {storage.name: wrong.get(storage.name) or _plan(storage, mounted, root) for storage in found}
     reads = {
@@ -194,6 +198,14 @@ def storage_value(found: Space, now: int) -> bytes:
     return STORAGE.value({TIME: now, "total": found.total, "used": found.used})
 
 
+def _with_real_mountpoint(storage: LocalStorage, mounted: Set[str], root: Path) -> LocalStorage:
+    place, settings = storage.place, Settings(root)
+    if not isinstance(place, Directory) or place.mountpoint is None or place.mountpoint in mounted:
+        return storage
+    real = share_identity.resolve(settings, place.mountpoint, share_identity.read_table(settings))
+    return replace(storage, place=replace(place, mountpoint=real)) if real in mounted else storage
+
+
 def _mismatches(storages: Sequence[LocalStorage], root: Path) -> Iterator[tuple[str, str]]:
     """Yield name and problem of each storage whose mount or LUN is not the configured one."""
     settings, mounts, luns = Settings(root), None, None
@@ -230,6 +242,9 @@ def _is_session_of(session: Path, target: str) -> bool:
 def _with_advice(place: Place, error: SpaceError) -> SpaceError:
     if isinstance(place, Directory) and place.share and str(error).endswith("Stale file handle"):
         return SpaceError(f"{error}: {share_identity.unmount_advice(place.path)}", absent=error.absent)
+    if isinstance(place, Directory) and place.share and re.search("not answered|did not end", str(error)):
+        server = place.share.options.get("server")
+        return SpaceError(f"server '{server}' does not respond", late=error.late) if server else error
     return error
 
 

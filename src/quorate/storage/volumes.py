@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +30,7 @@ _VMDK: Final = struct.Struct("<4s8xQ")
 _SECTOR: Final = 512
 
 Volume = dict[str, object]
+Skip = Callable[[OSError], None]
 
 
 def place_of(storage: Storage, content: str) -> Path:
@@ -44,17 +45,39 @@ def raw_image_path(storage: Storage, path: Path) -> Path:
     return path.with_suffix("") / SUBVOLUME_IMAGE if storage.kind == "btrfs" else path
 
 
-def volumes(name: str, storage: Storage) -> Iterator[Volume]:
-    """List all volumes by content type. Raises OSError, except for directories that do not exist yet."""
+def volumes(
+    name: str, storage: Storage, vmid: int | None = None, skip: Skip | None = None
+) -> Iterator[Volume]:
+    """List all volumes by content type. Raises OSError, except for directories that do not exist yet.
+
+    ``vmid``: leave out other guests' disks. ``skip``: gets the error for each entry that may not be read,
+    unless it is a disk of ``vmid``.
+    """
     wanted = set(storage.contents)
     if wanted & {"images", "rootdir"}:
-        yield from _disks(name, storage)
+        for owner in _entries(place_of(storage, "images")):
+            if re.fullmatch(r"[1-9]\d{2,8}", owner.name) and vmid in (None, int(owner.name)):
+                yield from _disks(name, storage, owner, skip if vmid is None else None)
     for content in sorted(wanted & FILES.keys()):
         for path in _entries(place_of(storage, content)):
-            if FILES[content].fullmatch(path.name) and path.is_file():
-                found = {"volid": f"{name}:{content}/{path.name}", "content": content}
-                with contextlib.suppress(*_NO_VOLUME):
-                    yield {**found, **_file(path, content)}
+            with _skipping(skip):
+                if FILES[content].fullmatch(path.name) and path.is_file():
+                    yield {
+                        "volid": f"{name}:{content}/{path.name}",
+                        "content": content,
+                        **_file(path, content),
+                    }
+
+
+@contextlib.contextmanager
+def _skipping(skip: Skip | None) -> Iterator[None]:
+    try:
+        with contextlib.suppress(*_NO_VOLUME):
+            yield
+    except PermissionError as err:
+        if skip is None:
+            raise
+        skip(err)
 
 
 def _file(path: Path, content: str) -> Volume:
@@ -86,17 +109,15 @@ def attributes(backup: Path) -> Volume:
     return found
 
 
-def _disks(name: str, storage: Storage) -> Iterator[Volume]:
-    for owner in _entries(place_of(storage, "images")):
-        if re.fullmatch(r"[1-9]\d{2,8}", owner.name) is None:
-            continue
+def _disks(name: str, storage: Storage, owner: Path, skip: Skip | None) -> Iterator[Volume]:
+    with _skipping(skip):
         for path in _entries(owner):
             inner = raw_image_path(storage, owner / f"{path.name}.raw")
             # A container may have a file of that name in its root directory
             is_disk = inner.parent == path and path.suffix != ".subvol" and inner.is_file()
             file, label = (inner, f"{path.name}.raw") if is_disk else (path, path.name)
             if match := _DISK.fullmatch(label):
-                with contextlib.suppress(*_NO_VOLUME):
+                with _skipping(skip):
                     yield _disk(name, owner.name, file, label, match[1])
 
 
@@ -143,7 +164,8 @@ def virtual_size(path: Path, form: str, size: int) -> int:
 
 
 def _entries(directory: Path) -> list[Path]:
+    """Leave out the ``._NAME`` files in which macOS keeps the attributes of others."""
     try:
-        return sorted(directory.iterdir())
+        return sorted(path for path in directory.iterdir() if not path.name.startswith("._"))
     except (FileNotFoundError, NotADirectoryError):
         return []

@@ -369,29 +369,6 @@ def cure(node, message):
 
 
 @long
-def test_mount_of_another_export_is_refused_until_it_is_unmounted(node, api):
-    sh(node, EXPORTS)
-    api("POST", "/storage", storage="nas", type="nfs", server="n1", export="/srv/nas/old")
-    sh(node, "sed -i s,nas/old,nas/new, /etc/pve/storage.cfg")  # as if another node had added it again
-    with pytest.raises(RefusedError, match=r"'n1:/srv/nas/old' .* instead of 'n1:/srv/nas/new'") as refused:
-        api("POST", "/nodes/n1/storage/nas/content", vmid=100, filename="vm-100-disk-0.raw", size="1M")
-    assert "fails too" not in str(refused.value)
-    assert sh(node, "findmnt -rno TARGET -t nfs,nfs4") == "/mnt/pve/nas"
-    states, reasons = status(node)
-    assert states["nas"] == "inactive"
-    cure(node, reasons)
-    api("GET", "/nodes/n1/storage/nas/content")
-    assert sh(node, "cd /srv/nas; find old new -mindepth 1").split() == ["old/images", "new/images"]
-
-    sh(node, "cd /srv/nas; cp -a new copy; rm -r new; mv copy new")  # a restore on the server
-    states, reasons = status(node)
-    assert (states["nas"], "Stale file handle" in reasons) == ("inactive", True)
-    cure(node, reasons)
-    api("GET", "/nodes/n1/storage/nas/content")
-    sh(node, "umount /mnt/pve/nas")
-
-
-@long
 def test_existing_mounts_of_the_configured_export_are_accepted(node, api):
     """The kernel lists most of these under another name than storage.cfg has."""
     sh(node, EXPORTS)

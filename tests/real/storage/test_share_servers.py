@@ -93,12 +93,13 @@ python3 /check.py
 poweroff -f
 """
 CHECK = """
-import contextlib, json, subprocess
+import contextlib, json, os, subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
+from quorate.storage.setup import try_change
 from quorate.storage.storages import Storages
 
 Path("/etc/pve/priv/storage/office.pw").write_text("password=secret\\n")
@@ -126,6 +127,7 @@ try:
 except Exception as err:
     said = str(err).partition(" (command ")[0].rpartition(": ")[2]
 print("RESULT", json.dumps(["locking", said]), flush=True)
+busy = os.open("/mnt/pve/open", os.O_RDONLY)
 for options in ("share OPEN\\n subdir /", "share open\\n subdir /images"):
     changed = parse_storages(f"cifs: open\\n server 10.0.2.2\\n {options}\\n")
     try:
@@ -133,10 +135,16 @@ for options in ("share OPEN\\n subdir /", "share open\\n subdir /images"):
     except Exception as err:
         said = ["umount /mnt/pve/open" in str(err), str(err).partition("fails too")[2]]
     print("RESULT", json.dumps(said), flush=True)
-subprocess.run(["umount", "/mnt/pve/open"], check=True)
+os.close(busy)
 Storages(Host(settings=Settings(), node="n1"), changed).activate("open")
 aliases = [path.name for path in Path("/run/quorate-storage/aliases").glob("*")]
 print("RESULT", json.dumps(aliases), flush=True)
+for password in ("wrong", "secret"):
+    try:
+        said = try_change(storages._host, "office", known["office"], known["office"], {"password": password})
+    except Exception as err:
+        said = "Permission denied" in str(err) or str(err)
+    print("RESULT", json.dumps(said), flush=True)
 """
 GANESHA = """NFS_CORE_PARAM {{ Protocols = 3, 4; mount_path_pseudo = true; }}
 NFSV4 {{ Graceless = true; }}
@@ -197,8 +205,10 @@ def test_disks_on_shares_of_real_servers(tmp_path: Path) -> None:
     ]
     # The reason for "nobrl"
     assert found[7:8] == [["locking", "Permission denied"]], said.stdout[-4000:]
-    # Another spelling is accepted, another subdir is refused, and every mount is recognized by its name
-    assert found[8:] == [None, [True, ""], []], said.stdout[-4000:]
+    # Another spelling is accepted, another subdir is refused while busy, and no mount needs an alias
+    assert found[8:11] == [None, [True, ""], []], said.stdout[-4000:]
+    # A wrong password is refused, although a session with the right one exists
+    assert found[11:] == [True, None], said.stdout[-4000:]
 
 
 def files(kernel: Path) -> Iterator[tuple[str, int, bytes, int]]:

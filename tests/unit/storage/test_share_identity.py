@@ -34,6 +34,8 @@ class Node:
         self.storages = Storages(Host(settings=self.settings, node="n1", run=self.run), self.known)
 
     def run(self, argv, **_):
+        if argv[0] == "umount":
+            raise CommandError(argv, "exit code 32", "target is busy")
         if self.fresh is None:
             raise CommandError(argv, "exit code 32", "access denied by server")
         if argv[0] == "unshare":
@@ -100,7 +102,7 @@ def test_configured_share_is_accepted(tmp_path, section, mount):
         ("glusterfs server=a volume=vms", "a:other fuse.glusterfs rw", None),
     ],
 )
-def test_other_mount_is_refused_and_inactive(tmp_path, section, mount, fresh):
+def test_busy_other_mount_is_refused_and_inactive(tmp_path, section, mount, fresh):
     node = Node(tmp_path, section, mount, fresh=fresh)
     with pytest.raises(StorageError, match=f"'{mount.split()[0]}'.*'umount /nas'"):
         node.storages.activate("nas")
@@ -124,6 +126,15 @@ def test_other_name_of_the_share_is_accepted_until_the_storage_changes(tmp_path,
     assert isinstance(node.status(), Space)
     assert "umount" in str(Node(tmp_path, "nfs server=new export=/vms", *(mounts or [fresh])).status())
     assert "umount" in str(Node(tmp_path, NFS, "old:/vms nfs4 rw").status())
+
+
+@pytest.mark.parametrize(("source", "is_active"), [("nas:/vms", True), ("old:/vms", False)])
+def test_status_follows_a_symlink_to_the_mount(tmp_path, source, is_active):
+    node = Node(tmp_path, NFS)
+    (tmp_path / "nas").rename(tmp_path / "real")
+    (tmp_path / "nas").symlink_to("real")
+    node.table.write_text(line(f"{source} nfs4 rw", "/real"))
+    assert isinstance(node.status(), Space) if is_active else "'umount /real'" in str(node.status())
 
 
 def test_mount_behind_a_symlink_is_checked(tmp_path):

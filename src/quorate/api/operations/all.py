@@ -101,6 +101,7 @@ _MODULES: Final = {
     "nodes.storage.content": "nodes/*/storage",
     "nodes.storage.volumes": "nodes/*/storage",
     "nodes.storage.download": "nodes/*/query-url-metadata nodes/*/storage",
+    "nodes.storage.identity": "nodes/*/storage",
     "nodes.storage.importing": "nodes/*/storage",
     "nodes.storage.upload": "nodes/*/storage",
     "nodes.tasks": "nodes/*/tasks",

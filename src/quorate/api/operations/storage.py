@@ -136,6 +136,8 @@ def _usage(ctx: Context, state: State, name: str, storage: Storage) -> dict[str,
         entry["reason"] = reason
     if active and storage.kind == "lvmthin" and (warning := read_alerts(ctx.settings).warnings.get(name)):
         entry["warning"] = warning
+    if active and (refusal := read_alerts(ctx.settings).read_only.get(name)):
+        entry |= {"read-only": 1, "warning": refusal}
     return entry | ({"used_fraction": used / total} if total else {})
 
 
@@ -194,7 +196,12 @@ _USAGE: Final = {
     "avail": Integer(description="Free space.", unit="bytes"),
     "used_fraction": Number(description="Used fraction.", unit="fraction", optional=True),
     "reason": String(description="Why it is inactive.", optional=True),
-    "warning": String(description="Set while a thin pool is nearly full.", optional=True),
+    "warning": String(
+        description="Set while a thin pool is nearly full, or the storage is read-only.", optional=True
+    ),
+    "read-only": Boolean(
+        description="It holds disks or backups, but refuses this node's writes.", optional=True
+    ),
     "formats": Object(
         properties={"supported": Array(items=String()), "default": String()},
         description="Supported disk formats, if requested.",

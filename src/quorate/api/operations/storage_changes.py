@@ -59,8 +59,8 @@ def _add(
     **options: object,
 ) -> dict[str, object]:
     cfs, host = Cfs(ctx.settings), Host(settings=ctx.settings, node=ctx.node)
-    with _refusing("create storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
-        secrets, before = _take_secrets(type, options), _text(cfs)
+    with refusing("create storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
+        secrets, before = take_secrets(type, options), config_text(cfs)
         text = add_storage(before, storage, type, _named(options))
         allow_servers(host, options)
         with setup.adding(host, storage, parse_storages(text)[storage], secrets) as further:
@@ -81,15 +81,17 @@ def _change(
     **options: object,
 ) -> dict[str, object]:
     cfs, delete = Cfs(ctx.settings), [key for key in delete or () if key not in _UNSUPPORTED]
-    with _refusing("update storage failed"), cfs.lock(file_lock_id(FILE)) as held:
-        before = _text(cfs)
+    with refusing("update storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
+        before = config_text(cfs)
         if digest is not None and digest != digest_of(encode(before)):
             raise StorageError("detected modified configuration - file changed by other user? Try again.")
         current = parse_storages(before).get(storage)
-        secrets = _take_secrets(current.kind if current is not None else None, options)
+        secrets = take_secrets(current.kind if current is not None else None, options)
+        setup.check_not_moved(storage, current, options)
         text = change_storage(before, storage, _named(options), delete)
         host, changed = Host(settings=ctx.settings, node=ctx.node), parse_storages(text)[storage]
         setup.check_change(host, storage, current, changed)
+        setup.try_change(host, storage, current, changed, secrets)
         if secrets:
             load_driver(storage, changed, host).on_change(secrets)
         held.remaining()
@@ -103,10 +105,10 @@ def _change(
 
 def _remove(ctx: Context, storage: str) -> None:
     cfs = Cfs(ctx.settings)
-    with _refusing("delete storage failed"), change_users(ctx.settings) as (users, _):
+    with refusing("delete storage failed"), change_users(ctx.settings) as (users, _):
         # Take both locks first: if the storage were removed but not its ACLs, a retry would not find it
         with cfs.lock(file_lock_id(FILE)) as held:
-            before = _text(cfs)
+            before = config_text(cfs)
             text = remove_storage(before, storage)
             held.remaining()
             cfs.write(FILE, encode(text))
@@ -114,6 +116,7 @@ def _remove(ctx: Context, storage: str) -> None:
                 Host(settings=ctx.settings, node=ctx.node), storage, parse_storages(before).get(storage)
             )
         forget_storage(users, storage)
+    setup.unmount_removed(Host(settings=ctx.settings, node=ctx.node), storage)
     left = guests_on_storage(cfs, storage)
     text = f", on which these guests have volumes: {', '.join(map(str, left))}" if left else ""
     record(ctx.settings, f"removed storage '{storage}'{text}", user=ctx.user)
@@ -138,7 +141,7 @@ def _warn_of_unknown_nodes(ctx: Context, storage: str, nodes: object) -> None:
         warn(text)
 
 
-def _take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str]:
+def take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str]:
     """Remove from ``options`` what must not be written to storage.cfg, and return it."""
     secrets = {
         key: str(options.pop(name)) for key in _SECRET_TYPES if (name := key.replace("-", "_")) in options
@@ -150,7 +153,7 @@ def _take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str
 
 
 @contextmanager
-def _refusing(what: str) -> Iterator[None]:
+def refusing(what: str) -> Iterator[None]:
     try:
         yield
     except StorageChangeError as err:
@@ -167,7 +170,7 @@ def _named(options: Mapping[str, object]) -> dict[str, object]:
     return {names[key]: value for key, value in options.items()}
 
 
-def _text(cfs: Cfs) -> str:
+def config_text(cfs: Cfs) -> str:
     try:
         return decode(cfs.read(FILE), errors="surrogateescape")
     except FileNotFoundError:
@@ -181,7 +184,7 @@ _CHANGED: Final = Object(
     properties={"storage": String(description="Its name."), "type": String(description="Its type.")}
 )
 _ONE: Final[dict[str, Parameter]] = {"storage": STORAGE}
-_SECRETS: Final[dict[str, Parameter]] = {
+SECRETS: Final[dict[str, Parameter]] = {
     "keyring": String(
         description="RBD, CephFS: content of the keyring or secret file of an external Ceph cluster.",
         max_length=4096,
@@ -241,7 +244,7 @@ OPERATIONS: Final = [
         name="create",
         description="Add a storage to the cluster. It is tried on this node first, if this node may use it.",
         handler=_add,
-        parameters={**_ONE, "type": _TYPE, **OPTIONS, **_SECRETS, **_UNSUPPORTED},
+        parameters={**_ONE, "type": _TYPE, **OPTIONS, **SECRETS, **_UNSUPPORTED},
         returns=_CHANGED,
         permission=_ALLOCATE,
         protected=True,
@@ -255,7 +258,7 @@ OPERATIONS: Final = [
         parameters={
             **_ONE,
             **OPTIONS,
-            **_SECRETS,
+            **SECRETS,
             **_UNSUPPORTED,
             "delete": String(description="Options to reset.", format="string-list", optional=True),
             "digest": String(

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from quorate.api.operations.nodes.storage.content import OPERATIONS as CONTENT
+from quorate.api.operations.nodes.storage.identity import OPERATIONS as IDENTITY
 from quorate.api.operations.nodes.storage.volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
 from quorate.api.operations.storage import OPERATIONS as STORAGES
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
@@ -60,7 +61,11 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "set": Entry("PUT /storage/{storage}", ("storage",), silent=True, files=_FILES),
     "remove": Entry("DELETE /storage/{storage}", ("storage",)),
 }
-_BY_NAME: Final = by_name([*STORAGES, *CHANGES, *CONTENT, *VOLUMES])
+_IDENTITY_COMMANDS: Final = {
+    name: Entry(f"POST /nodes/{{node}}/storage/{{storage}}/{name}", ("storage",), silent=True)
+    for name in ("relocate", "accept")
+}
+_BY_NAME: Final = by_name([*STORAGES, *CHANGES, *CONTENT, *VOLUMES, *IDENTITY])
 _ALLOCATE: Final = _BY_NAME[f"POST {_CONTENT}"]
 _LIST: Final = _BY_NAME[f"GET {_CONTENT}"]
 _STATUS: Final = _BY_NAME["GET /nodes/{node}/storage"]
@@ -97,7 +102,8 @@ def entry() -> NoReturn:
 def build_tree(settings: Settings) -> CommandTree:
     """Return all commands, bound to ``settings``."""
     add, *others = (
-        operation_command(settings, name, each, _BY_NAME[each.operation]) for name, each in COMMANDS.items()
+        operation_command(settings, name, each, _BY_NAME[each.operation])
+        for name, each in {**COMMANDS, **_IDENTITY_COMMANDS}.items()
     )
     return tree_with_help(
         PROGRAM,
@@ -206,7 +212,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
         if isinstance(space, Exception):
             print(f"storage '{name}' is not available: {space}", file=sys.stderr)
         elif status is not None:
-            for warning in filter(None, (status.warning, *status.changed_luns)):
+            for warning in filter(None, (status.warning, status.read_only, *status.changed_luns)):
                 print(f"warning: storage '{name}': {warning}", file=sys.stderr)
     if terminal_width(sys.stdout) is not None:
         lines = [(*others, share.strip()) for *others, share in lines]

@@ -19,6 +19,7 @@ from quorate.storage.backends.ceph.rbd_kernel import KernelImage
 from quorate.storage.backends.ceph.rbd_pool import BASE_SNAPSHOT, Pool, Snapshot
 from quorate.storage.backends.ceph.rbd_process import running
 from quorate.storage.driver import Feature, Volume, VolumeInfo
+from quorate.storage.identity import ceph_pool
 from quorate.storage.location import BlockDevice, Location, RbdImage
 from quorate.storage.names import (
     StorageError,
@@ -61,13 +62,22 @@ class RbdDriver(BlockDriver):
         return self._keys.written_files()
 
     def activate(self) -> None:
+        self._connect()
+        ceph_pool.verify(self.host, self.name, self.storage, fresh=False)
+
+    def accept_identity(self) -> None:
+        self._connect()
+        ceph_pool.accept(self.host, self.name, self.storage)
+
+    def _connect(self) -> None:
         require_tool("rbd", f"unable to activate storage '{self.name}'")
         self._keys.check_online()
         if self.host.cfs.quorate():
             self._keys.publish_keyring()
 
     def check_serving(self) -> None:
-        self.activate()
+        self._connect()
+        ceph_pool.verify(self.host, self.name, self.storage, fresh=True)
         self._pool.names()
 
     def check_reachable(self, volume: VolumeName) -> None:

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from quorate.config.storage import Storage
 from quorate.node.host import Host
-from quorate.storage.backends.files import shares, write_probe
+from quorate.storage.backends.files import shares, unmounting, write_probe
 from quorate.storage.backends.files.volume_files import DirectoryStorage
 from quorate.storage.driver import Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.identity.records import WrongStorageError
 from quorate.storage.location import Directory, File, Location
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName, base_of, parse_name
 from quorate.storage.room import require_room_for_copy
@@ -53,6 +54,14 @@ class DirectoryDriver(Driver):
     def activate_unattended(self) -> None:
         if self.files.may_activate_unattended():
             self.activate()
+            if self.storage.kind in shares.PORTS:  # an earlier version may have mounted it
+                unmounting.remember(self.host.settings, self.name, self.storage)
+
+    def accept_identity(self) -> None:
+        with suppress(WrongStorageError):
+            self.activate()
+        self.files.accept()
+        self.activate()
 
     def check_identity(self, volume: VolumeName) -> None:
         self.files.check_share()
@@ -66,7 +75,7 @@ class DirectoryDriver(Driver):
             write_probe.check_writable(self.name, self.storage, self.host.node, self.files.place("images"))
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
-        return self.files.volumes()
+        return self.files.volumes(vmid)
 
     def attributes(self, volume: VolumeName) -> Volume:
         return self.files.attributes(volume)

@@ -51,6 +51,11 @@ def missing_mount(host: Host, directory: Path) -> str | None:
     return None
 
 
+def is_declared(settings: Settings, path: str) -> bool:
+    """Return whether /etc/fstab or a unit has this mount point."""
+    return any(Path(point) == Path(path) for point, _ in _of_system(settings))
+
+
 def nearest_existing(directory: Path) -> Path:
     """Return the directory, or else its closest ancestor that exists."""
     return next(path for path in (directory, *directory.parents) if path.exists())

@@ -10,6 +10,7 @@ import ipaddress
 import posixpath
 import re
 import shlex
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -23,6 +24,9 @@ ALIASES: Final = "/run/quorate-storage/aliases"
 
 _NFS: Final = ("nfs", "nfs4")
 _SMB: Final = ("cifs", "smb3")
+_MAY_HANG: Final = (*_NFS, *_SMB, "ceph", "fuse", "autofs")
+_MAX_STEPS: Final = 256
+"""Path components to resolve; ends a loop of links."""
 _SERVER_AND_PATH: Final = re.compile(r"(\[[^]]*\]|[^:]*):?(.*)", re.DOTALL)
 _CEPH_SOURCE: Final = re.compile(r"(?:[^@/]*@[^./]*\.(?P<name>[^=/]*)=|[^/]*:)(?P<path>/.*)?")
 """``USER@FSID.NAME=/PATH`` or ``MONITORS:/PATH``."""
@@ -48,6 +52,25 @@ def read_table(settings: Settings) -> dict[str, Mount]:
     with suppress(FileNotFoundError):
         return parse_table(settings.at("/proc/mounts").read_text("utf-8", "surrogateescape"))
     return {}
+
+
+def resolve(settings: Settings, path: str, mounts: Mapping[str, Mount]) -> str:
+    """Follow the links in a path up to the first network file system, which is not accessed."""
+    real, pending = "/", path.split("/")
+    for _ in range(_MAX_STEPS):
+        if not pending:
+            break
+        parent, real = real, posixpath.normpath(posixpath.join(real, pending.pop(0)))
+        if real != "/" and real in mounts and mounts[real].type.startswith(_MAY_HANG):
+            break
+        with suppress(OSError):  # not a link
+            target = settings.at(real).readlink()
+            real, pending = "/" if target.is_absolute() else parent, [*str(target).split("/"), *pending]
+    return posixpath.normpath(posixpath.join(real, *pending))
+
+
+def is_nfs_or_smb(mount: Mount) -> bool:
+    return mount.type in (*_NFS, *_SMB)
 
 
 def configured_source(storage: Storage) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import socket
+import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -21,8 +22,6 @@ PORTS: Final = {"nfs": 2049, "cifs": 445}
 ONLINE_SECONDS: Final = 2.0
 MOUNT_SECONDS: Final = 60.0
 TRIAL_DIRECTORY: Final = "/run/quorate-storage/trial"
-_TRIAL: Final = ("unshare", "--mount", "sh", "-c", '"$0" -n "$@" && cat /proc/mounts')
-"""The mount disappears with its namespace, however the command ends."""
 
 
 def credentials_file(name: str) -> str:
@@ -89,17 +88,41 @@ def mount_share(name: str, storage: Storage, directory: Path, host: Host) -> Non
 def trial_mount(name: str, storage: Storage, host: Host) -> Mount | None:
     """Return how the kernel lists the share, by mounting it in a private namespace. Raises StorageError."""
     directory = host.settings.at(TRIAL_DIRECTORY)
-    return parse_table(_mount(name, storage, directory, host, _TRIAL)).get(str(directory))
+    return parse_table(run_on_trial(name, storage, host, "cat /proc/mounts")).get(str(directory))
 
 
-def _mount(name: str, storage: Storage, directory: Path, host: Host, wrapper: tuple[str, ...] = ()) -> str:
+def run_on_trial(name: str, storage: Storage, host: Host, script: str, password: str | None = None) -> str:
+    """Return the output of a shell script that has the share at `TRIAL_DIRECTORY`. Raises StorageError.
+
+    The mount disappears with its namespace, however the script ends. ``password``: instead of the stored one.
+    """
+    directory = host.settings.at(TRIAL_DIRECTORY)
+    wrapper = ("unshare", "--mount", "sh", "-c", f'"$0" -n "$@" && {{ {script}; }}')
+    if password is None:
+        return _mount(name, storage, directory, host, wrapper)
+    with raising(StorageError, OSError):
+        directory.mkdir(parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile(dir=directory.parent, buffering=0) as secret:
+            secret.write(f"password={password}\n".encode())
+            return _mount(name, storage, directory, host, wrapper, secret=Path(secret.name))
+
+
+def _mount(
+    name: str,
+    storage: Storage,
+    directory: Path,
+    host: Host,
+    wrapper: tuple[str, ...] = (),
+    *,
+    secret: Path | None = None,
+) -> str:
     server = str(storage.options["server"])
     try:
         connect(server, server_port(storage))
     except OSError as err:
         text = f"storage '{name}' is not online: server '{server}' does not answer"
         raise StorageError(f"{text} ({err.strerror or err})") from err
-    secret = host.settings.mountpoint / credentials_file(name)
+    secret = secret or host.settings.mountpoint / credentials_file(name)
     try:
         directory.mkdir(parents=True, exist_ok=True)
         words = mount_words(name, storage, directory, secret if secret.exists() else None)
@@ -112,4 +135,5 @@ def _mount(name: str, storage: Storage, directory: Path, host: Host, wrapper: tu
             helper = host.settings.at(f"/sbin/mount.{storage.kind}")
             package = PACKAGES[helper.name]
             hint = "" if helper.exists() else f"\ninstall the package '{package}'"
-        raise StorageError(f"unable to mount storage '{name}': {err}{hint}") from err
+        cause = (err.stderr.strip() or err.reason) if wrapper else err
+        raise StorageError(f"unable to mount storage '{name}': {cause}{hint}") from err

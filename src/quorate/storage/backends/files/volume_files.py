@@ -13,21 +13,25 @@ import json
 import os
 import shutil
 import struct
+import syslog
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import write_file
-from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.commands import COMMAND_PATH, CommandError
 from quorate.base.process.prober import Prober, Question
+from quorate.cfs.log import record
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import space
 from quorate.storage.archive_names import parse_archive_name
-from quorate.storage.backends.files import mount_points, share_identity, shares
+from quorate.storage.backends.files import mount_points, share_identity, shares, unmounting, write_probe
 from quorate.storage.driver import VolumeInfo
+from quorate.storage.identity import guest_disks
+from quorate.storage.identity.marker import Marker
+from quorate.storage.identity.records import WrongStorageError
 from quorate.storage.images import check_self_contained
 from quorate.storage.names import (
     PLACES,
@@ -56,6 +60,7 @@ from quorate.storage.volumes import (
     virtual_size,
     volumes,
 )
+from quorate.tasks.caller_warnings import warn_caller
 
 ACTIVATE_SECONDS: Final = 10.0
 """Timeout for the storage's directory to respond. In a failover many guests start at once on a busy node."""
@@ -74,6 +79,14 @@ _PRIVATE: Final = 0o640
 _PUBLIC: Final = 0o644
 _PREALLOCATION: Final = {"qcow2": "metadata", "raw": "off"}
 """Default preallocation mode by format."""
+
+
+class _StaleMountError(StorageError):
+    """The server has replaced the exported directory."""
+
+
+class _OtherShareError(StorageError):
+    """Another share is mounted in place of the configured one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,29 +116,30 @@ class DirectoryStorage:
         return raw_image_path(self.storage, path) if (volume.content, volume.format) == _RAW_DISK else path
 
     def activate(self) -> None:
-        """Ensure that the storage is mounted, exists, and has its content directories."""
+        """Ensure that the right file system is mounted, and has its content directories."""
         self._check_mounted()
-        self.check_share()
-        is_cephfs = self.storage.kind == "cephfs"
-        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
-            question = (space.ceph_directory if is_cephfs else space.directory)(self.root)
-            there = prober.ask([question])[question.name]
-        self.check_share()  # the query may have triggered an automount
+        try:
+            self._verify()
+        except (_OtherShareError, _StaleMountError, WrongStorageError):
+            if self.storage.kind not in shares.PORTS:
+                raise
+            self._remount()
         usual = self.storage.options.get("mkdir", True)
-        if there.failure is not None:
-            if there.late:
-                text = f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s"
-                raise self._inactive(text + ": see whether a metadata server is active" * is_cephfs)
-            if is_cephfs:
-                raise self._inactive(f"'{self.root}': {there.failure.rpartition(': ')[2]}")
-            if not self.storage.options.get("create-base-path", usual):
-                raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
-            self._make(self.root)
         if self.storage.options.get("create-subdirs", usual):
             for content in self.storage.contents:
                 place = {"rootdir": "images"}.get(content, content)
                 if place in PLACES:
                     self._make(self.place(place))
+
+    def accept(self) -> None:
+        """Record the file system that is there now as the storage."""
+        with self._failing(f"unable to mark storage '{self.name}'"):
+            self._marker.accept()
+
+    def check_responding(self) -> None:
+        """Raise unless something is mounted at the storage's path, and responds."""
+        if not self._mounted_at(str(self.storage.options["path"])) or not self._exists():
+            raise self._inactive(f"'{self.root}' is not mounted")
 
     def check_share(self) -> None:
         """Refuse a mount that is not the configured share. Contacts the server only if their names differ."""
@@ -133,13 +147,13 @@ class DirectoryStorage:
             return
         mountpoint, mount = found
         problem, trial = share_identity.describe_mismatch(self.storage, mountpoint, mount), None
-        if self.storage.kind in shares.PORTS:
+        if self.storage.kind in shares.PORTS and not self._was_relocated_from(mount):
             try:
                 trial = shares.trial_mount(self.name, self.storage, self.host)
             except StorageError as err:
                 raise self._inactive(f"{problem}. The configured share fails too: {err}") from err
         if trial is None or not share_identity.is_same_share(mount, trial):
-            raise self._inactive(problem)
+            raise self._inactive(problem, _OtherShareError)
         share_identity.record_alias(self.host.settings, self.name, self.storage, mount)
 
     def check_not_bare(self) -> None:
@@ -151,7 +165,7 @@ class DirectoryStorage:
             if prober.ask([question])[question.name].late:
                 raise self._inactive(f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s")
         with self._failing(f"unable to activate storage '{self.name}'"):
-            if self.place("images").exists() and any(self.place("images").iterdir()):
+            if self.place("images").exists() and any(self.place("images").glob("[!.]*")):
                 return
             self._check_mounts_above(self.root)
             existing = mount_points.nearest_existing(self.root)
@@ -178,11 +192,16 @@ class DirectoryStorage:
             )
         return False
 
-    def volumes(self) -> list[Volume]:
-        """List the volumes on this storage."""
+    def volumes(self, vmid: int | None = None) -> list[Volume]:
+        """List the volumes, and warn of unreadable ones. ``vmid``: only that guest's disks, or an error."""
+
+        def skip(error: OSError) -> None:
+            text = f"storage '{self.name}': '{error.filename}' is not listed: {error.strerror}"
+            warn_caller(text, self.host.out.error)
+
         here = replace(self.storage, options={**self.storage.options, "path": str(self.root)})
         with self._failing(f"unable to list storage '{self.name}'"):
-            return list(volumes(self.name, here))
+            return list(volumes(self.name, here, vmid, skip))
 
     def next_disk(self, vmid: int, form: str | None) -> VolumeName:
         """Return a guest's next free disk name. Hold the storage's lock until `take` has reserved it."""
@@ -479,18 +498,106 @@ class DirectoryStorage:
                 f"directory is expected to be a mount point but is not mounted: '{mountpoint}'"
             )
         # Otherwise the status daemon and a task could both mount the share
-        lock = self.host.settings.at(f"/run/quorate-storage/locks/{self.name}")
-        try:
-            with (
-                self._failing(f"unable to mount storage '{self.name}'"),
-                file_lock(lock, shares.MOUNT_SECONDS, mode=0o600),
-            ):
-                if not self._mounted_at(mountpoint):
-                    shares.mount_share(self.name, self.storage, self.root, self.host)
-                    if found := self._unconfirmed_mount():
-                        share_identity.record_alias(self.host.settings, self.name, self.storage, found[1])
-        except LockTimeoutError as err:
-            raise self._inactive("another process is still mounting it: check its server") from err
+        with self._mounting():
+            if not self._mounted_at(mountpoint):
+                self._mount()
+
+    @contextlib.contextmanager
+    def _mounting(self) -> Iterator[None]:
+        with (
+            self._failing(f"unable to mount storage '{self.name}'"),
+            unmounting.mount_lock(self.host.settings, self.name),
+        ):
+            yield
+
+    def _mount(self) -> None:
+        shares.mount_share(self.name, self.storage, self.root, self.host)
+        if found := self._unconfirmed_mount():
+            share_identity.record_alias(self.host.settings, self.name, self.storage, found[1])
+        unmounting.remember(self.host.settings, self.name, self.storage)
+
+    def _remount(self) -> None:
+        """Replace an unusable mount, unless it is in use or has newer disks than the configured share."""
+        with self._mounting():
+            if self._mounted_at(str(self.storage.options["path"])):
+                try:
+                    self._verify()
+                except (_OtherShareError, _StaleMountError, WrongStorageError) as err:
+                    self._unmount(err)
+                else:
+                    return  # another process has done it
+            self._mount()
+        self._verify()
+
+    def _unmount(self, problem: StorageError) -> None:
+        other = self._unconfirmed_mount()
+        is_unplanned = other is not None and not self._was_relocated_from(other[1])
+        reason = self._newer_disks() if is_unplanned else None
+        if reason := reason or unmounting.unmount(self.host, self.name, self.storage):
+            raise type(problem)(f"{problem}. It stays mounted because {reason}") from problem
+        if other is not None:
+            text = f"storage '{self.name}': unmounted its former share '{other[1].source}'"
+            record(self.host.settings, text, priority=syslog.LOG_NOTICE)
+
+    def _newer_disks(self) -> str | None:
+        disks = guest_disks.expected(self.host.settings, self.host.node, self.name, self.storage)
+        if not disks or not (old := guest_disks.list_mounted(self.storage, self.root)):
+            return None
+        listing = guest_disks.listing_script(self.storage, self.host.settings.at(shares.TRIAL_DIRECTORY))
+        new = guest_disks.parse_listing(shares.run_on_trial(self.name, self.storage, self.host, listing))
+        losses = guest_disks.losses((disk for disk in disks if disk in old), old, new)
+        return f"on the configured share, {guest_disks.summary(losses)}" if losses else None
+
+    def _was_relocated_from(self, mount: share_identity.Mount) -> bool:
+        identity = self._marker.recorded()
+        if identity is None or identity.moved_from in ("", share_identity.configured_source(self.storage)):
+            return False
+        return share_identity.is_same_share(
+            mount, share_identity.Mount(identity.moved_from, self.storage.kind)
+        )
+
+    @property
+    def _marker(self) -> Marker:
+        return Marker(self.name, self.storage, self.host)
+
+    def _verify(self) -> None:
+        """Check the mount's source and the marker, then create the base directory if it is missing."""
+        self.check_share()
+        exists, options = self._exists(), self.storage.options
+        self.check_share()  # the query may have triggered an automount
+        if self.storage.kind in shares.PORTS and (path := self._mountpoint()) and not self._mounted_at(path):
+            raise self._inactive(f"'{path}' has just been unmounted", _StaleMountError)
+        if not exists and not options.get("create-base-path", options.get("mkdir", True)):
+            raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
+        with self._failing(f"unable to activate storage '{self.name}'"):
+            try:
+                self._marker.verify()
+            except WrongStorageError:
+                self._check_mounts_above(self.root)  # names the cause, if it is known
+                raise
+            if not exists:
+                self._make(self.root)
+                self._marker.verify()
+
+    def _exists(self) -> bool:
+        """Query the base directory from another process. Raises if it hangs or is stale."""
+        is_cephfs = self.storage.kind == "cephfs"
+        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
+            question = (space.ceph_directory if is_cephfs else space.directory)(self.root)
+            answer = prober.ask([question])[question.name]
+        if answer.failure is None:
+            return True
+        if answer.late:
+            text = f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s"
+            if "server" in self.storage.options:
+                text += f": check {write_probe.provider(self.storage)}"
+            raise self._inactive(text + ": see whether a metadata server is active" * is_cephfs)
+        text = f"'{self.root}': {answer.failure.rpartition(': ')[2]}"
+        if is_cephfs:
+            raise self._inactive(text)
+        if self.storage.kind in shares.PORTS and text.endswith(os.strerror(errno.ESTALE)):
+            raise self._inactive(f"{text}: {share_identity.unmount_advice(str(self.root))}", _StaleMountError)
+        return False
 
     def _unconfirmed_mount(self) -> tuple[str, share_identity.Mount] | None:
         """Return mount point and mount of a share, unless it is known to be the configured one."""
@@ -535,8 +642,8 @@ class DirectoryStorage:
             for path in missing:
                 flush_directory(path.parent)
 
-    def _inactive(self, why: str) -> StorageError:
-        return StorageError(f"unable to activate storage '{self.name}' - {why}")
+    def _inactive(self, why: str, error: type[StorageError] = StorageError) -> StorageError:
+        return error(f"unable to activate storage '{self.name}' - {why}")
 
     @contextlib.contextmanager
     def _failing(self, what: str) -> Iterator[None]:
@@ -546,6 +653,7 @@ class DirectoryStorage:
             text = f"{what}: {err.strerror} ('{err.filename}')"
             if err.errno == errno.ESTALE and self.storage.kind in shares.PORTS:
                 text += f": if this persists, {share_identity.unmount_advice(str(self.root))}"
+                raise _StaleMountError(text) from err
             raise StorageError(text) from err
 
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.prober import Answer, Question
 from quorate.config.storage import Storage
 from quorate.storage.names import StorageError
 from quorate.storage.stall import BackgroundSteps, StalledError
@@ -22,6 +23,11 @@ PREFIX: Final = ".quorate-probe-"
 
 _HARMLESS: Final = (errno.ENOSPC, errno.EDQUOT, errno.ENOENT)
 """Guests can start on a full storage, and a missing directory has no disks."""
+_WRITE: Final = (
+    f'cd -P "$1" && pwd && probe=$(mktemp -d {PREFIX}XXXXXXXXXXXX 2>&1) && rmdir "$probe" || echo "$probe"'
+)
+_OPEN: Final = 'cd -P "$1" && pwd && dd of="$2" conv=nocreat,notrunc count=0 2>&1 || true'
+_REFUSALS: Final = tuple(map(os.strerror, (errno.EROFS, errno.EACCES, errno.EPERM, errno.EIO)))
 
 
 def check_writable(name: str, storage: Storage, node: str, directory: Path) -> None:
@@ -34,6 +40,25 @@ def check_writable(name: str, storage: Storage, node: str, directory: Path) -> N
     except OSError as err:
         if err.errno not in _HARMLESS:
             raise StorageError(f"{what} ({err.strerror}): {_remedy(storage)}") from err
+
+
+def write_question(directory: Path) -> Question:
+    """Return the probe of `check_writable` as a query."""
+    return Question(f"write {directory}", ("sh", "-c", _WRITE, "sh", str(directory)))
+
+
+def open_question(file: Path) -> Question:
+    """Return a query that only opens a file for writing, so that idle disks can sleep. NFS 3 may pass it."""
+    return Question(f"open {file}", ("sh", "-c", _OPEN, "sh", str(file.parent), file.name))
+
+
+def refusal(storage: Storage, answer: Answer, ignored: tuple[str, ...]) -> str:
+    """Return cause and remedy if a query was refused. ``ignored``: directories that a sandbox protects."""
+    directory, _, output = answer.text.partition("\n")
+    cause = output.strip().rpartition(": ")[2]
+    if cause not in _REFUSALS or any(map(Path(directory).is_relative_to, ignored)):
+        return ""
+    return f"it is read-only on this node ({cause}): {_remedy(storage)}"
 
 
 def holds_disks(storage: Storage) -> bool:

@@ -1,0 +1,201 @@
+"""A storage that is empty or replaced is refused until it is accepted; listings survive foreign files."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from quorate.base.process.commands import CommandError, Result
+from quorate.base.process.prober import Answer
+from quorate.base.settings import Settings
+from quorate.node.host import Host
+from quorate.node.usage import Space
+from quorate.storage import setup
+from quorate.storage.backends.ceph import rbd
+from quorate.storage.backends.ceph.client import CephClient
+from quorate.storage.backends.ceph.keys import CephKeys
+from quorate.storage.backends.files import shares, write_probe
+from quorate.storage.names import StorageError
+from quorate.storage.status import measure
+from quorate.storage.storages import Storages
+from quorate.storage.usage import local_storages, statuses
+
+KINDS = {
+    "nfs": ("path /data\n server nas\n export /x", "nas:/x /data nfs4"),
+    "cifs": ("path /data\n server nas\n share x", "//nas/x /data cifs"),
+    "cephfs": ("path /data", "10.0.0.1:/ /data ceph"),
+    "dir": ("path /data", "/dev/sdb /data ext4"),
+    "btrfs": ("path /data", "/dev/sdb /data btrfs"),
+}
+DISK = "100/vm-100-disk-0.raw"
+
+
+class Node:
+    """Has the storage 'data', on which CT 100 has a disk. Its mount is busy."""
+
+    def __init__(self, root, kind, options=None):
+        self.root, self.data, self.commands = root, root / "data", []
+        usual, mount = KINDS.get(kind, ("", "proc /proc proc"))
+        self.write("etc/pve/storage.cfg", f"{kind}: data\n {options or usual}\n")
+        self.config = self.write("etc/pve/nodes/n1/lxc/100.conf", f"rootfs: data:{DISK},size=1M\n")
+        self.write("proc/mounts", f"{mount} rw 0 0\n")
+        self.write(f"data/images/{DISK}", "")
+        (root / "etc/pve/local").symlink_to("nodes/n1")
+        self.host = Host(settings=Settings(root), node="n1", run=self.run)
+        self.storages = Storages(self.host)
+        self.driver = self.storages.driver("data")
+
+    def write(self, path, text):
+        (self.root / path).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / path).write_text(text)
+        return self.root / path
+
+    def run(self, argv, **_):
+        self.commands.append(argv[0])
+        raise CommandError(argv, "exit code 32", "target is busy" if argv[0] == "umount" else "access denied")
+
+    def empty(self):
+        self.data.rename(self.root / "original")
+        self.data.mkdir()
+
+    def status(self):
+        return measure(self.host.settings, "n1", {"data": self.driver.storage})[0].space
+
+
+@pytest.fixture(autouse=True)
+def _online(monkeypatch):
+    monkeypatch.setattr(shares, "connect", lambda *_: None)
+    monkeypatch.setattr(CephKeys, "check_online", lambda _: None)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_empty_storage_is_refused_until_its_data_returns(tmp_path, kind):
+    node = Node(tmp_path, kind)
+    node.driver.activate()
+    node.empty()
+    for use in (node.driver.check_serving, lambda: node.storages.free(f"data:{DISK}")):
+        with pytest.raises(StorageError, match="pvesm accept data"):
+            use()
+    assert "marker" in str(node.status())
+    assert list(node.data.iterdir()) == []
+    shutil.copytree(tmp_path / "original", node.data, dirs_exist_ok=True)
+    node.driver.check_serving()
+    assert isinstance(node.status(), Space)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_accepted_replacement_supersedes_the_original(tmp_path, kind):
+    node = Node(tmp_path, kind)
+    node.driver.activate()
+    node.empty()
+    node.driver.accept_identity()
+    node.driver.activate()
+    node.data.rename(tmp_path / "replacement")
+    (tmp_path / "original").rename(node.data)
+    with pytest.raises(StorageError, match="marker"):
+        node.driver.activate()
+
+
+def test_export_that_is_empty_at_the_upgrade_is_not_marked(tmp_path):
+    node = Node(tmp_path, "nfs")
+    node.empty()
+    with pytest.raises(StorageError, match="none of the guests' disks"):
+        node.driver.check_serving()
+    assert list(node.data.iterdir()) == []
+
+
+def test_directory_without_guests_may_be_replaced(tmp_path):
+    node = Node(tmp_path, "dir")
+    node.driver.activate()
+    node.config.write_text(f"#rootfs: data:{DISK}\nrootfs: other-data:{DISK}\n")
+    node.empty()
+    node.driver.activate()
+    assert isinstance(node.status(), Space)
+
+
+@pytest.mark.parametrize("damage", ["", "[1]", '{"source": "nas:/x", "id": "/../x"}'])
+def test_damaged_record_is_replaced(tmp_path, damage):
+    node = Node(tmp_path, "nfs")
+    record = node.write("etc/pve/storage-identity/data", damage)
+    node.driver.activate()
+    assert (node.data / f".quorate-storage-{json.loads(record.read_text())['id']}").exists()
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "reason"),
+    [
+        ("proc/net/unix", "0: 2 0 1 1 1 9 @/var/lib/lxc/100/command\n", "CT 100 uses it"),
+        ("etc/fstab", "nas:/x /data/ nfs defaults 0 0\n", "the administrator has mounted it"),
+    ],
+)
+def test_mount_of_a_container_or_the_administrator_is_not_unmounted(tmp_path, path, text, reason):
+    node = Node(tmp_path, "nfs")
+    node.empty()
+    node.write(path, text)
+    with pytest.raises(StorageError, match=reason):
+        node.driver.activate()
+    assert node.commands == []
+
+
+def test_rejected_password_is_not_stored(tmp_path):
+    node = Node(tmp_path, "cifs")
+    with pytest.raises(StorageError, match="access denied"):
+        setup.try_change(node.host, "data", node.driver.storage, node.driver.storage, {"password": "wrong"})
+    assert not [path for path in tmp_path.rglob("*") if path.is_file() and "wrong" in path.read_text()]
+
+
+@pytest.mark.parametrize("change", [{"fsid": "b"}, {"pools": [{"pool": 2, "pool_name": "rbd"}]}])
+def test_other_ceph_pool_is_refused_until_it_is_accepted(tmp_path, monkeypatch, change):
+    dump, calls = {"fsid": "a", "pools": [{"pool": 1, "pool_name": "rbd"}]}, []
+    monkeypatch.setattr(rbd, "require_tool", lambda *_: None)
+    monkeypatch.setattr(CephKeys, "publish_keyring", lambda _: None)
+    monkeypatch.setattr(
+        CephClient, "run", lambda *args, **_: calls.append(args) or Result(0, json.dumps(dump))
+    )
+    node = Node(tmp_path, "rbd", "monhost ceph")
+    node.config.write_text("rootfs: data:vm-100-disk-0\n")
+    node.driver.activate()
+    node.driver.activate()
+    assert len(calls) == 1
+    dump |= change
+    for use in (node.driver.check_serving, node.driver.activate):
+        with pytest.raises(StorageError, match=r"instead of a:1.*pvesm accept data"):
+            use()
+    node.driver.accept_identity()
+    node.driver.check_serving()
+
+
+def test_listing_skips_unreadable_directories_and_macos_files(tmp_path, monkeypatch, capsys):
+    node = Node(tmp_path, "dir", "path /data\n content images,backup")
+    for path in (
+        "images/300/vm-300-disk-0.raw",
+        "images/100/._vm-100-disk-0.raw",
+        "dump/._vzdump-lxc-100.tar",
+    ):
+        node.write(f"data/{path}", "")
+
+    def iterdir(path, real=Path.iterdir):
+        if path.name == "300":
+            raise PermissionError(13, "Permission denied", str(path))
+        return real(path)
+
+    monkeypatch.setattr(Path, "iterdir", iterdir)
+    assert [volume["volid"] for volume in node.storages.volumes("data")] == [f"data:{DISK}"]
+    assert "images/300' is not listed" in capsys.readouterr().err
+    with pytest.raises(StorageError, match="Permission denied"):
+        node.storages.volumes("data", vmid=300)
+
+
+def test_status_names_a_hanging_server(tmp_path):
+    storages = local_storages({"data": Node(tmp_path, "nfs").driver.storage}, "n1")
+    late = Answer(failure="'/usr/bin/stat' has not answered yet", late=True)
+    (status,) = statuses(storages, {"/data"}, tmp_path, lambda asked: {each.name: late for each in asked})
+    assert (str(status.space), status.space.late) == ("server 'nas' does not respond", True)
+
+
+def test_sandbox_of_the_status_daemon_is_not_reported_as_read_only(tmp_path):
+    storage = Node(tmp_path, "dir").driver.storage
+    answer = Answer(text="/home/vms\ndd: failed to open 'x': Read-only file system\n")
+    assert "read-only" in write_probe.refusal(storage, answer, ())
+    assert write_probe.refusal(storage, answer, ("/home",)) == ""
