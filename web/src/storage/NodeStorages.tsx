@@ -26,7 +26,7 @@ export function NodeStorages({ node }: { node: string }): ReactElement {
         columns={[
           { label: "Name", show: (row) => <a href={formatRoute({ place: "storage", node, storage: row.storage, tab: "summary" })}>{row.storage}</a>, by: (row) => row.storage },
           { label: "Type", show: (row) => STORAGE_TYPES[row.type]?.label ?? row.type },
-          { label: "State", show: (row) => <><State state={row.active ? "active" : "inactive"} tone={row.active ? "success" : "warning"} />{row.reason && <div>{row.reason}</div>}</> },
+          { label: "State", show: (row) => <><State state={row["read-only"] ? "read-only" : row.active ? "active" : "inactive"} tone={row.active && !row["read-only"] ? "success" : "warning"} />{row.reason && <div>{row.reason}</div>}</> },
           { label: "Used", show: (row) => (row.total ? `${percent(row.used, row.total)} of ${bytes(row.total)}` : "–"), by: (row) => row.used / (row.total || 1) },
           { label: "Available", show: (row) => (row.total ? bytes(row.avail) : "–") },
         ]}

@@ -16,6 +16,7 @@ import { Chart } from "../shared/Chart";
 import { Failure } from "../shared/Failure";
 import { ChoiceField } from "../shared/fields";
 import { Section } from "../shared/Section";
+import { AcceptDialog, RelocateDialog } from "./IdentityDialogs";
 import { StorageDialog } from "./StorageDialog";
 
 export type StorageStatus = ResultOf<"GET", "/nodes/{node}/storage/{storage}/status">;
@@ -27,6 +28,7 @@ export function StorageSummary({ node, status, live, onChange }: { node: string;
   const { storage, total, used, avail } = status;
   const [frame, setFrame] = useState<(typeof FRAMES)[number][0]>("hour");
   const [edited, setEdited] = useState<ReturnType<typeof formValues>>();
+  const [dialog, setDialog] = useState<"relocate" | "accept">();
   const history = usePolled("/nodes/{node}/storage/{storage}/rrddata", { node, storage, timeframe: frame, cf: "AVERAGE" }, 60);
   const configs = usePolled("/storage", {}, 60, ["config"]);
   const config = configs.data?.map(formValues).find((row) => row["storage"] === storage);
@@ -39,11 +41,24 @@ export function StorageSummary({ node, status, live, onChange }: { node: string;
   ];
   const reason = status.reason ? `Reason: ${status.reason}` : "The doctor on the node's summary checks why.";
   const inactive = status.enabled && !status.active ? `${node} does not report this storage as available. ${reason}` : undefined;
+  const close = (): void => {
+    setEdited(undefined);
+    setDialog(undefined);
+    configs.reload();
+    onChange();
+  };
+  const buttons = mayEdit && (
+    <>
+      <Button variant="secondary" onClick={() => setEdited(config)}>Edit</Button>
+      {["nfs", "cifs"].includes(status.type) && <Button variant="secondary" onClick={() => setDialog("relocate")}>Relocate</Button>}
+      {status.reason?.includes("pvesm accept") && <Button variant="secondary" onClick={() => setDialog("accept")}>Accept replacement</Button>}
+    </>
+  );
   return (
     <>
       <Warnings texts={[status.warning, inactive].filter((text) => text !== undefined)} />
       <FindingsOf subject={`storage/${node}/${storage}`} />
-      <Section title="Status" buttons={mayEdit && <Button variant="secondary" onClick={() => setEdited(config)}>Edit</Button>}>
+      <Section title="Status" buttons={buttons}>
         {total > 0 && (
           <div className="q-usage">
             <progress aria-label="Used space" max={total} value={used} />
@@ -67,17 +82,9 @@ export function StorageSummary({ node, status, live, onChange }: { node: string;
       </div>
       <Failure failure={history.failure} title="The usage could not be read" />
       <Chart title="Usage" samples={history.data ?? []} base={2} show={bytes} lines={LINES} />
-      {edited && (
-        <StorageDialog
-          stored={edited}
-          nodes={live.members.map((member) => member.name)}
-          onClose={() => {
-            setEdited(undefined);
-            configs.reload();
-            onChange();
-          }}
-        />
-      )}
+      {edited && <StorageDialog stored={edited} nodes={live.members.map((member) => member.name)} onClose={close} />}
+      {dialog === "relocate" && config && <RelocateDialog node={node} storage={storage} stored={config} onClose={close} />}
+      {dialog === "accept" && <AcceptDialog node={node} storage={storage} onClose={close} />}
     </>
   );
 }
