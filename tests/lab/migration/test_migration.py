@@ -184,3 +184,15 @@ def test_around_the_ring_many_times(
 ) -> None:
     allow_warnings("space of storage")  # a busy machine answers late
     around(guest, [kind] * 3 * MANY_ROUNDS)
+
+
+def test_target_with_a_copy_of_the_shared_directory_is_refused(guest: Counting) -> None:
+    source = guest.lab.node(*running_on(guest.lab, VMID))
+    target = next(node for node in guest.lab.nodes if node.name != source.name)
+    target.run(["sh", "-ec", "cp -a /mnt/shared1 /srv/copy; mount --bind /srv/copy /mnt/shared1"])
+    try:
+        done = source.run(command(target), check=False, timeout=MIGRATION_SECONDS)
+    finally:
+        target.run(["umount", "--lazy", "/mnt/shared1"])
+    assert "does not see the same storage 'shared1'" in done.stdout + done.stderr
+    assert list(running_on(guest.lab, VMID)) == [source.name]

@@ -42,6 +42,9 @@ class ColdContainer:
             LocalVolume(move.volume.volid, move.volume.has_snapshots) for move in plan.moves
         ], plan.blockers + identity_blockers(Storages(self.host), plan.shared)
 
+    def shared_volumes(self, file: GuestFile, options: MigrationOptions) -> list[str]:
+        return plan_migration(self.host, file, options.target, running=False, mapping=options.mapping).shared
+
     def misread(self, file: GuestFile) -> Iterator[str]:
         """Proxmox VE has all options of containers."""
         return iter(())

@@ -28,6 +28,9 @@ class ColdGuest(Protocol):
     def volumes(self, file: GuestFile, options: MigrationOptions) -> tuple[list[LocalVolume], list[str]]:
         """Return the volumes to copy, and the blockers."""
 
+    def shared_volumes(self, file: GuestFile, options: MigrationOptions) -> list[str]:
+        """Return the volumes that the target is expected to see."""
+
     def misread(self, file: GuestFile) -> Iterator[str]:
         """List what Proxmox VE would misread in this type's options, each with its remedy."""
 

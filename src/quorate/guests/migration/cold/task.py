@@ -21,6 +21,7 @@ from quorate.guests.migration.cold.vm import ColdVm
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
 from quorate.node.host import Host
 
@@ -53,6 +54,9 @@ def run(
         config.check_lock(file)
         copies, replica = plan_copies(host, guest, file, options, to_proxmox=to_proxmox)
     address = target_address(host, node, options.network or usual.network)
+    with failing():
+        shared = guest.shared_volumes(file, options)
+    require_same_storage(host, node, address, shared, in_use=shared if running else ())
     say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
     if to_proxmox:
         say(f"node '{node}' runs Proxmox VE")

@@ -58,6 +58,9 @@ class ColdVm:
         ]
         return volumes, refused
 
+    def shared_volumes(self, file: GuestFile, options: MigrationOptions) -> list[str]:
+        return [disk.file for disk in disks.disks_of(file, disks.storages_of(self.host)) if disk.shared]
+
     def misread(self, file: GuestFile) -> Iterator[str]:
         if _has_own_layout(file.current.values):
             yield (

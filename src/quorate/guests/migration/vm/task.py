@@ -30,6 +30,7 @@ from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.preflight import plan_volumes
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.vm.hardware import running_hardware
 from quorate.guests.migration.vm.memory import allowed_speed, limits
@@ -228,6 +229,8 @@ def _prepare(
     if network is not None:
         say(f"use dedicated network address for sending migration traffic ({address})")
     check_connection(host, wishes.target, address)
+    in_use = [disk.file for disk in situation.disks if running and disk.is_attached]
+    require_same_storage(host, wishes.target, address, (disk.file for disk in situation.disks), in_use=in_use)
     say(f"starting migration of VM {vmid} to node '{wishes.target}' ({address})")
     for disk in plan.local:
         say(f"found local disk '{disk.file}' ({disk.why})")
