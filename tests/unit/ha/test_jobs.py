@@ -131,3 +131,13 @@ def test_start_waits_for_storage_unless_a_hook_script_may_bring_it(guest, worker
     assert run(workers, "started") == (ExitCode.TRY_AGAIN, "waiting for storage 'vms'")
     guest.config.read = lambda: GuestFile("hookscript: local:snippets/unlock\n")
     assert run(workers, "started") == (ExitCode.SUCCESS, None)
+
+
+@pytest.mark.parametrize(("startup", "timeout"), [("down=900", 900), ("down=5", None), ("soon", None)])
+def test_move_of_a_container_waits_for_a_long_down_time(guest, tmp_path, monkeypatch, startup, timeout):
+    guest.config.read = lambda: GuestFile(f"startup: {startup}\n")
+    monkeypatch.setattr(jobs.actions, "migrate_task", lambda *_, options=None, **__: fail(repr(options)))
+    job = Job(sid="ct:100", uid="uid", state="relocate", target="n2")
+    assert (
+        f"timeout={timeout}" in jobs.run_job(Host(settings=Settings(root=tmp_path), node="n1"), job).message
+    )

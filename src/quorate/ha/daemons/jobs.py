@@ -12,8 +12,10 @@ from quorate.base.process.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.availability.ha_state import ExitCode
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.replicas.marks import Mark, mark_change, needs_last_run
 from quorate.guests.core.replicas.records import replicas_of
+from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
 from quorate.guests.workflows import actions
 from quorate.guests.workflows.registry import load_guest
 from quorate.ha.daemons.storage_wait import reason_to_wait
@@ -26,6 +28,8 @@ _log = logging.getLogger(__name__)
 
 SHUTDOWN_SECONDS: Final = 60
 """Before a guest is stopped by force, unless the order has its own timeout."""
+MOVE_SHUTDOWN_SECONDS: Final = 180
+"""After which a migration kills a container by default."""
 START_STALL_SECONDS: Final = 300.0
 """A start task that logs nothing for this long hangs, usually on its storage."""
 STOP_GRACE_SECONDS: Final = 60.0
@@ -133,9 +137,23 @@ def _move(host: Host, job: Job) -> FinishedJob:
         return FinishedJob(job, ExitCode.IGNORED)
     _log.info("service %s - start %s to node '%s'", job.sid, job.state, job.target)
     online = is_running and job.state == "migrate"
-    task = actions.migrate_task(host, _vmid(job), job.target, online=online, from_ha=True)
+    options = MigrationOptions(target=job.target, timeout=_long_down_time(host, job))
+    task = actions.migrate_task(host, _vmid(job), job.target, online=online, options=options, from_ha=True)
     status = _wait(host, task, None)  # a migration has its own limits on lack of progress
     return _verdict(job, _owner(host, job) == job.target, status, "the guest is still on this node")
+
+
+def _long_down_time(host: Host, job: Job) -> int | None:
+    """Return a container's ``down`` time if its migration would otherwise kill it sooner."""
+    if not job.sid.startswith("ct:"):
+        return None
+    try:
+        down = parse_startup(
+            load_guest(host, _vmid(job)).config.read().current.values.get("startup", "")
+        ).down
+    except StartupError:
+        return None
+    return min(down, MAX_SECONDS) if down is not None and down > MOVE_SHUTDOWN_SECONDS else None
 
 
 def _verdict(job: Job, succeeded: bool, task_result: str, otherwise: str) -> FinishedJob:
