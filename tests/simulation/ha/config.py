@@ -16,6 +16,7 @@ class Rule(NamedTuple):
     kind: str
     sids: tuple[str, ...]
     nodes: tuple[str, ...] = ()
+    avoids: bool = False
 
 
 @dataclass(frozen=True)
@@ -24,6 +25,7 @@ class Config:
     rules: tuple[Rule, ...] = ()
     datacenter: str = ""
     without_failback: tuple[str, ...] = ()
+    without_rebalance: tuple[str, ...] = ()
     broken: tuple[str, ...] = ()
     """Resources with a mistyped line; ``rules`` stands for a mistyped rule."""
 
@@ -38,11 +40,13 @@ def parse(config: Config) -> HaConfig:
     resources = rules = ""
     for sid, state in config.states:
         resources += f"vm: {sid[3:]}\n\tstate {state[::-1] if sid in config.broken else state}\n"
+        resources += "\tauto-rebalance 0\n" if sid in config.without_rebalance else ""
         resources += "\tfailback 0\n\n" if sid in config.without_failback else "\n"
     for number, rule in enumerate(config.rules):
         if rule.nodes:
             rules += f"node-affinity: r{number}\n\tnodes {','.join(rule.nodes)}\n"
             rules += f"\tstrict {int(rule.kind == 'strict')}\n"
+            rules += "\taffinity negative\n" if rule.avoids else ""
         else:
             rules += f"resource-affinity: r{number}\n\taffinity {rule.kind}\n"
         rules += f"\tresources {','.join(rule.sids)}\n\n"

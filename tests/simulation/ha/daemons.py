@@ -205,6 +205,8 @@ class Daemon:
 
     def Report(self, effect):
         self.world.log(f"{self}: {effect.message}")
+        if effect.decision[:1] == ("balance",):
+            self.invariants.master_balances(self, effect.decision[1])
 
 
 class LrmDaemon(Daemon):

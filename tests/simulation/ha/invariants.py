@@ -5,7 +5,8 @@
    lock can expire. The LRM keeps lock and watchdog while a guest runs that the master counts on being
    protected.
 3. Only the holder of the manager lock writes ``manager_status`` or takes a guest over.
-4. The master orders no move or recovery against a strict rule or a negative affinity.
+4. The master orders no move or recovery against a strict rule or a negative affinity, and does not
+   rebalance a guest with ``auto-rebalance 0`` or its partners.
 5. Without faults and commands the cluster comes to rest.
 6. After `HEALTH_SECONDS` without faults every guest is in its requested state, if a node is permitted.
 7. A node is reset only if it could not renew its lock for most of the watchdog's timeout, or a daemon was
@@ -212,6 +213,13 @@ class Invariants:
             if self.expects_rest and (old.state, old.node) != (service.state, service.node):
                 self.fail(5, f"{sid} goes from {old.state} to {service.state} in a healthy cluster")
 
+    def master_balances(self, daemon: Daemon, sid: str) -> None:
+        config = daemon.view.config
+        for each in (sid, *compile_rules(config.rules, list(self.world.nodes)).partners(sid)):
+            resource = config.resources.get(each)
+            if resource and resource.state != "ignored" and not resource.auto_rebalance:
+                self.fail(4, f"{sid} is rebalanced, although {each} is exempt")
+
     def _valid_rules(self, daemon: Daemon) -> list:
         rules = daemon.view.config.rules
         dropped = {problem.rule for problem in check_rules(rules, list(self.world.nodes))}
@@ -227,7 +235,7 @@ class Invariants:
     def _check_strict_rules(self, daemon: Daemon, sid: str, node: str) -> None:
         """Except for moves by hand: the rules take the guest back afterwards."""
         for rule in self._valid_rules(daemon):
-            forbids = isinstance(rule, NodeRule) and rule.strict and node not in rule.nodes
+            forbids = isinstance(rule, NodeRule) and rule.strict and (node in rule.nodes) == rule.negative
             if forbids and sid in rule.resources and not self._was_commanded(node):
                 self.fail(4, f"{sid} is sent to {node}, against the strict rule {rule.name}")
 

@@ -117,6 +117,28 @@ class IgnoresSeparation(IgnoresRules):
         return tuple(rule for rule in config.rules if isinstance(rule, NodeRule))
 
 
+class PrefersAvoidedNodes(IgnoresRules):
+    """The master takes a negative node rule for a positive one."""
+
+    def rules(self, daemon, config):
+        return tuple(replace(r, negative=False) if isinstance(r, NodeRule) else r for r in config.rules)
+
+
+class BalancesExemptGuests(Production):
+    """The master does not see ``auto-rebalance 0``."""
+
+    invariant = 4
+
+    def perform(self, daemon, effect):
+        result = daemon.perform(effect)
+        if isinstance(effect, effects.ReadView):
+            resources = {
+                sid: replace(each, auto_rebalance=True) for sid, each in result.config.resources.items()
+            }
+            return replace(result, config=replace(result.config, resources=resources))
+        return result
+
+
 class KeepsMoving(IgnoresRules):
     """Without rules, the master prefers another node every half minute."""
 
@@ -175,5 +197,5 @@ class RestartIsReboot(Production):
 MUTANTS = (
     *(FencesWithoutLock, RecoversUnprotectedGuests, TrustsForcedQuorum, NeverArms, FeedsFromNow, RenewsOnce),
     *(EverybodyIsMaster, IgnoresRules, IgnoresSeparation, KeepsMoving, NeverRecovers, LocksOutItself),
-    *(DisownsDoomedGuests, RestartIsReboot),
+    *(DisownsDoomedGuests, RestartIsReboot, PrefersAvoidedNodes, BalancesExemptGuests),
 )

@@ -55,7 +55,7 @@ def _simplifications(scenario: Scenario) -> Iterator[Scenario]:
     config = scenario.config
     for events in (scenario.events[: len(scenario.events) // 2], *_without_one(scenario.events)):
         yield replace(scenario, events=events)
-    for name in ("states", "rules", "without_failback"):
+    for name in ("states", "rules", "without_failback", "without_rebalance"):
         for fewer in _without_one(getattr(config, name)):
             yield replace(scenario, config=replace(config, **{name: fewer}))
     for lines in _without_one(tuple(config.datacenter.splitlines(keepends=True))):

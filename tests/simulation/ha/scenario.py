@@ -74,6 +74,8 @@ def generate_fast(seed: int) -> Scenario:
 class _Generator:
     def __init__(self, seed: int) -> None:
         self.seed, self.random = seed, Random(seed)
+        self.options = Random(f"options {seed}")
+        """For placement options, so that adding one leaves the faults of each seed as they are."""
         self.choice = self.random.choice
         self.size, self.quorum = self.choice(
             [(3, "majority")] * 6
@@ -105,6 +107,7 @@ class _Generator:
                 rules=self.rules() if self.chance(0.4) else (),
                 datacenter=self.datacenter(),
                 without_failback=self.some(self.sids, 0.15),
+                without_rebalance=tuple(sid for sid in self.sids if self.options.random() < 0.3),
             ),
             without_watchdog=(self.choice(self.names),) if self.chance(0.1) else (),
             device_seconds=self.choice((10, 10, 10, 30)),
@@ -147,8 +150,9 @@ class _Generator:
                 rules.append(Rule(kind, tuple(self.random.sample(self.sids, 2))))
             else:
                 nodes = self.random.sample(self.names, self.random.randint(1, 2))
-                nodes[0] += self.choice(("", ":2"))
-                rules.append(Rule(kind, (self.choice(self.sids),), tuple(nodes)))
+                priority, avoids = self.choice(("", ":2")), self.options.random() < 0.4
+                nodes[0] += "" if avoids else priority
+                rules.append(Rule(kind, (self.choice(self.sids),), tuple(nodes), avoids))
         return tuple(rules)
 
     # Each of these returns events with times relative to the first

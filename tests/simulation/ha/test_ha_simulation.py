@@ -52,6 +52,15 @@ EXPOSED_BY = {
     mutants.IgnoresSeparation: with_rule(
         Rule("negative", ("vm:100", "vm:101")), (30, "power_loss", "n2", None)
     ),
+    mutants.PrefersAvoidedNodes: with_rule(Rule("strict", ("vm:100",), ("n1",), avoids=True)),
+    mutants.BalancesExemptGuests: with_events(
+        owners=(("vm:100", "n3"), ("vm:101", "n3")),
+        config=Config(
+            states=(("vm:100", "started"), ("vm:101", "started")),
+            datacenter="crs: ha=static,ha-auto-rebalance=1\n",
+            without_rebalance=("vm:100", "vm:101"),
+        ),
+    ),
     mutants.KeepsMoving: with_events(seconds=10),
     mutants.NeverRecovers: with_events((30, "power_loss", "n3", None), stay_off=("n3",), seconds=40),
     mutants.DisownsDoomedGuests: with_events((30, "kill", "n3", "lrm"), stay_off=("n3",), seconds=50),

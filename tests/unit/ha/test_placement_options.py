@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.config.availability.ha_files import parse_config
+from quorate.drain.planner import Resident, Targets, plan_moves
 from quorate.ha.engine.placement.rules import check_rules, compile_rules
 from tests.support.cluster.what_if import GIB, Cluster
 from tests.support.ha_engine import Harness
@@ -53,6 +54,12 @@ def test_guest_leaves_avoided_nodes_and_returns_only_as_a_last_resort(strict, re
 def test_what_if_applies_a_negative_rule():
     assert Cluster(rules=avoiding("n3")).fates("n1")["vm:100"] == ("restarted", "n2", None)
     assert Cluster(rules=avoiding("n2,n3")).fates("n1")["vm:100"] == ("down", None, "rules")
+
+
+def test_drain_applies_a_negative_rule():
+    targets = Targets(free_memory={"n2": 9, "n3": 5}, constraints=compile_rules(avoiding("n2"), NODES))
+    (move,) = plan_moves([Resident(vmid=100, kind="qemu", memory=1)], targets, lambda *_: None)
+    assert move.target == "n3"
 
 
 def test_auto_rebalance_is_read_from_the_file():
