@@ -28,12 +28,18 @@ describe("the forms of HA", () => {
     const before = resourceForm({ request_state: "stopped", comment: "old" });
     expect(resourceChanges(before, before)).toEqual({});
     expect(resourceChanges({ ...before, failback: false, comment: "" }, before)).toEqual({ failback: false, delete: "comment" });
+    const exempt = { ...before, "auto-rebalance": false };
+    expect(resourceChanges(exempt, before)).toEqual({ "auto-rebalance": false });
+    expect(resourceChanges(before, exempt)).toEqual({ delete: "auto-rebalance" });
   });
 
   it("keeps the priorities of a rule, and deletes the switches that are off", () => {
     const stored = { rule: "near", type: "node-affinity", resources: "vm:100,ct:101", nodes: "n2,n1:2" } as const;
-    expect(ruleParameters(ruleForm(stored), false)).toEqual({ ...stored, delete: "strict,disable,comment" });
+    expect(ruleParameters(ruleForm(stored), false)).toEqual({ ...stored, delete: "strict,affinity,disable,comment" });
     expect(describeRule({ ...stored, strict: 1 })).toBe("Only on n1 (priority 2), n2");
+    const negative = { ...stored, affinity: "negative", strict: 1 };
+    expect(ruleParameters(ruleForm(negative), true)).toMatchObject({ affinity: "negative", nodes: expect.not.stringContaining(":") as string });
+    expect(describeRule({ ...negative, nodes: "n1,n2" })).toBe("Never on n1, n2");
   });
 
   it("sends no keys of the other rule type", () => {

@@ -132,6 +132,10 @@ def test_rules_are_edited_and_conflicts_shown(host, visitor):
     check_layout(visitor, "41-ha-rule")
     submit(dialog, "Add")
     expect(table_row(page, "HA rules", "near")).to_contain_text("Only on n2 (priority 5), n1")
+    dialog = row_action(page, "near", "Edit")
+    fill(dialog, {"Type": ["avoid"], "n1": False})
+    submit(dialog, "OK")
+    expect(table_row(page, "HA rules", "near")).to_contain_text("Never on n2")
 
     dialog = row_action(page, "near", "Edit")
     put(

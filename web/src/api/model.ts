@@ -52,6 +52,7 @@ export type HaEntry = ResultOf<"GET", "/cluster/ha/status/current">[number] & {
   max_restart?: number;
   max_relocate?: number;
   failback?: 0 | 1;
+  "auto-rebalance"?: 0 | 1;
   comment?: string;
 };
 export type HaRule = Row<ResultOf<"GET", "/cluster/ha/rules">>;

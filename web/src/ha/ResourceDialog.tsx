@@ -40,7 +40,8 @@ export function ResourceDialog({ sid: given, candidates = [], entry, canRemove =
   const save = async (): Promise<undefined> => {
     // Writing every value repairs a resource that is set aside.
     const changes = resourceChanges(form, entry?.problem ? {} : before);
-    if (!entry) await change("POST", "/cluster/ha/resources", { ...splitEmpty({ ...form }).set, failback: form.failback, sid });
+    const { "auto-rebalance": rebalances, ...others } = form;
+    if (!entry) await change("POST", "/cluster/ha/resources", { ...splitEmpty(others).set, ...(rebalances ? {} : { "auto-rebalance": false }), failback: form.failback, sid });
     else if (form.state === UNMANAGED) await change("DELETE", "/cluster/ha/resources/{sid}", { sid });
     else if (Object.keys(changes).length > 0) await change("PUT", "/cluster/ha/resources/{sid}", { ...changes, sid });
     return undefined;
@@ -81,6 +82,7 @@ export function ResourceDialog({ sid: given, candidates = [], entry, canRemove =
               <TextField label="Restarts" value={form.max_restart} onChange={(text) => update({ max_restart: text })} inputMode="numeric" hint="Further attempts on the same node after a failed start." fault={faults["max_restart"]} />
               <TextField label="Relocations" value={form.max_relocate} onChange={(text) => update({ max_relocate: text })} inputMode="numeric" hint="Other nodes to try after that." fault={faults["max_relocate"]} />
               <CheckField label="Fail back" value={form.failback} onChange={(failback) => update({ failback })} hint="Move the guest back when a node that a rule prefers returns." />
+              <CheckField label="Rebalance automatically" value={form["auto-rebalance"]} onChange={(value) => update({ "auto-rebalance": value })} hint="Let HA move the guest to even out the load, if the datacenter options turn that on." />
               <TextField label="Comment" value={form.comment} onChange={(comment) => update({ comment })} fault={faults["comment"]} />
             </>
           )}

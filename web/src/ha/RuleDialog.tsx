@@ -5,12 +5,12 @@ import { useState, type ReactElement } from "react";
 import { change } from "../api/client";
 import type { HaRule } from "../api/model";
 import type { ParametersOf } from "../api/operations";
-import { guestLabel, ruleForm, ruleParameters, type RuleForm } from "../logic/ha";
+import { guestLabel, isNodeRule, ruleForm, ruleParameters, type RuleForm } from "../logic/ha";
 import { CheckField, ChoiceField, ManyField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import { entriesOf, type HaView } from "./view";
 
-const KINDS = [["nodes", "Node affinity: run on certain nodes"], ["positive", "Resource affinity: keep together"], ["negative", "Resource affinity: keep apart"]] as const;
+const KINDS = [["nodes", "Node affinity: run on certain nodes"], ["avoid", "Node affinity: avoid certain nodes"], ["positive", "Resource affinity: keep together"], ["negative", "Resource affinity: keep apart"]] as const;
 /** More check boxes than this make typing in the dialog slow; a filter finds the others. */
 const MAX_CHOICES = 60;
 
@@ -20,7 +20,8 @@ export function RuleDialog({ stored, view, onClose }: { stored: HaRule | undefin
   const update = (changes: Partial<RuleForm>): void => setForm((before) => ({ ...before, ...changes }));
   const label = (sid: string): string => guestLabel(sid, view.names.get(sid));
   const managed = (entriesOf(view, "service") ?? []).flatMap((row) => row.sid ?? []);
-  const hasNodes = form.kind === "nodes";
+  const hasNodes = isNodeRule(form.kind);
+  const avoids = form.kind === "avoid";
   const save = async (): Promise<undefined> => {
     const parameters = ruleParameters(form, !stored) as unknown as ParametersOf<"POST", "/cluster/ha/rules">;
     if (stored) await change("PUT", "/cluster/ha/rules/{rule}", { ...parameters, digest: stored.digest });
@@ -42,7 +43,7 @@ export function RuleDialog({ stored, view, onClose }: { stored: HaRule | undefin
       {(faults) => (
         <>
           {!stored && <TextField label="Name" value={form.rule} onChange={(rule) => update({ rule })} isRequired autoFocus fault={faults["rule"]} />}
-          {!(stored && hasNodes) && <ChoiceField label="Type" value={form.kind} onChange={(kind) => update({ kind })} choices={stored ? KINDS.slice(1) : KINDS} />}
+          <ChoiceField label="Type" value={form.kind} onChange={(kind) => update({ kind })} choices={stored ? KINDS.filter(([kind]) => isNodeRule(kind) === hasNodes) : KINDS} />
           {managed.length > MAX_CHOICES && <TextField label="Filter resources" type="search" value={filter} onChange={setFilter} hint={`The first ${MAX_CHOICES} matches are offered.`} />}
           <ManyField
             label="Resources"
@@ -59,17 +60,17 @@ export function RuleDialog({ stored, view, onClose }: { stored: HaRule | undefin
                 value={new Set(form.nodes.keys())}
                 onChange={(chosen) => update({ nodes: new Map([...chosen].map((node) => [node, form.nodes.get(node) ?? ""])) })}
                 choices={view.members.map((member) => member.name)}
-                hint="Of the chosen nodes that are online, those with the highest priority are used."
+                hint={avoids ? "The guests run on any other node." : "Of the chosen nodes that are online, those with the highest priority are used."}
                 fault={faults["nodes"]}
               />
-              {form.nodes.size > 0 && (
+              {form.nodes.size > 0 && !avoids && (
                 <div className="q-many">
                   {[...form.nodes].map(([node, priority]) => (
                     <TextField key={node} label={`Priority of ${node}`} value={priority} onChange={(text) => update({ nodes: new Map(form.nodes).set(node, text) })} placeholder="0" inputMode="numeric" />
                   ))}
                 </div>
               )}
-              <CheckField label="Strict" value={form.strict} onChange={(strict) => update({ strict })} hint="Never use other nodes: the guests stay down while none of these is online." />
+              <CheckField label="Strict" value={form.strict} onChange={(strict) => update({ strict })} hint={avoids ? "Never use these nodes: the guests stay down while no other is online." : "Never use other nodes: the guests stay down while none of these is online."} />
             </>
           )}
           <TextField label="Comment" value={form.comment} onChange={(comment) => update({ comment })} fault={faults["comment"]} />

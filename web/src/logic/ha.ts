@@ -79,6 +79,7 @@ export interface ResourceForm {
   max_restart: string;
   max_relocate: string;
   failback: boolean;
+  "auto-rebalance": boolean;
   comment: string;
 }
 
@@ -88,6 +89,7 @@ export function resourceForm(entry: Partial<HaEntry>): ResourceForm {
     max_restart: String(entry.max_restart ?? 1),
     max_relocate: String(entry.max_relocate ?? 1),
     failback: entry.failback !== 0,
+    "auto-rebalance": entry["auto-rebalance"] !== 0,
     comment: entry.comment ?? "",
   };
 }
@@ -95,16 +97,17 @@ export function resourceForm(entry: Partial<HaEntry>): ResourceForm {
 /** Only what differs from `before` is sent, so that an edit does not undo a start or stop that came in between. */
 export function resourceChanges(form: ResourceForm, before: Partial<ResourceForm>): Record<string, FormValue> {
   const changed = (Object.keys(form) as (keyof ResourceForm)[]).filter((key) => form[key] !== before[key]);
-  const emptied = changed.filter((key) => form[key] === "");
+  // Older nodes warn of `auto-rebalance`, so its default is not stored.
+  const emptied = changed.filter((key) => form[key] === "" || (key === "auto-rebalance" && form[key]));
   return {
-    ...Object.fromEntries(changed.filter((key) => form[key] !== "").map((key) => [key, form[key]])),
+    ...Object.fromEntries(changed.filter((key) => !emptied.includes(key)).map((key) => [key, form[key]])),
     ...(emptied.length > 0 ? { delete: emptied.join(",") } : {}),
   };
 }
 
 export interface RuleForm {
   rule: string;
-  kind: "nodes" | "positive" | "negative";
+  kind: "nodes" | "avoid" | "positive" | "negative";
   resources: ReadonlySet<string>;
   /** The priorities of the chosen nodes; empty for the default. */
   nodes: ReadonlyMap<string, string>;
@@ -118,7 +121,7 @@ export function ruleForm(stored: Partial<HaRule>): RuleForm {
   const affinity = text("affinity") === "negative" ? "negative" : "positive";
   return {
     rule: stored.rule ?? "",
-    kind: stored.type === "resource-affinity" ? affinity : "nodes",
+    kind: stored.type === "resource-affinity" ? affinity : affinity === "negative" ? "avoid" : "nodes",
     resources: new Set(splitList(stored.resources)),
     nodes: new Map(splitList(text("nodes")).map((item) => [item.split(":")[0] ?? "", item.split(":")[1] ?? ""])),
     strict: Number(stored["strict"]) === 1,
@@ -127,12 +130,17 @@ export function ruleForm(stored: Partial<HaRule>): RuleForm {
   };
 }
 
+export function isNodeRule(kind: RuleForm["kind"]): boolean {
+  return kind === "nodes" || kind === "avoid";
+}
+
 export function ruleParameters(form: RuleForm, isNew: boolean): Record<string, FormValue> {
-  const nodes = [...form.nodes].map(([node, priority]) => (priority.trim() ? `${node}:${priority.trim()}` : node));
+  const avoids = form.kind === "avoid";
+  const nodes = [...form.nodes].map(([node, priority]) => (priority.trim() && !avoids ? `${node}:${priority.trim()}` : node));
   const { set, empty } = splitEmpty({
     rule: form.rule,
     resources: [...form.resources].join(","),
-    ...(form.kind === "nodes" ? { type: "node-affinity", nodes: nodes.join(","), strict: form.strict } : { type: "resource-affinity", affinity: form.kind }),
+    ...(isNodeRule(form.kind) ? { type: "node-affinity", nodes: nodes.join(","), strict: form.strict, affinity: avoids ? "negative" : "" } : { type: "resource-affinity", affinity: form.kind }),
     disable: !form.enabled,
     comment: form.comment,
   });
@@ -142,6 +150,7 @@ export function ruleParameters(form: RuleForm, isNew: boolean): Record<string, F
 /** What a rule demands, in words. */
 export function describeRule(rule: Partial<HaRule>): string {
   const { kind, nodes, strict } = ruleForm(rule);
+  if (kind === "avoid") return `${strict ? "Never on" : "Avoid"} ${[...nodes.keys()].join(", ")}`;
   if (kind !== "nodes") return kind === "positive" ? "Keep together" : "Keep apart";
   const ranked = [...nodes].sort(([, one], [, other]) => Number(other) - Number(one));
   return `${strict ? "Only on" : "Prefer"} ${ranked.map(([node, priority]) => (priority ? `${node} (priority ${priority})` : node)).join(", ")}`;
