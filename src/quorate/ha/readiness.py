@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 
+from quorate.cfs.peers import proxmox_nodes
+from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.status import is_fresh
 from quorate.ha.store import HaError, HaStore
@@ -31,6 +33,12 @@ def resource_warnings(store: HaStore, sid: str) -> list[str]:
         )
     elif blocked:
         warnings.append(f"{sid} cannot be recovered on every node ({_summarize(blocked)})")
+    if proxmox_nodes(store.cfs).intersection(others) and (blocked or sid.startswith("vm:")):
+        rules = compile_rules(apply_groups(store.config()).rules, [owner, *others]).node_rules
+        if sid not in rules or not rules[sid].strict:
+            warnings.append(
+                f"an HA master of Proxmox VE may send {sid} to any node: add a strict node affinity rule"
+            )
     return warnings
 
 

@@ -15,6 +15,7 @@ from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.waiting import wait_until
 from quorate.config.availability.durations import duration_text
+from quorate.config.availability.ha_model import NodeRule
 from quorate.config.replication import has_section
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.jobs import jobs_of, read_file
@@ -127,6 +128,8 @@ class _GuestPlanner:
         self._plan_resource()
         if self._request.nodes:
             self._plan_rule(sorted({node, *self._request.nodes}))
+        elif nodes and self._snapshot.preview.view.proxmox:
+            self._plan_rule_for_proxmox({node, *nodes}, has_volumes=bool(volumes))
         if self._request.backup is not None:
             self._plan_backup(self._request.backup, nodes)
 
@@ -260,25 +263,53 @@ class _GuestPlanner:
         elif self._guest.ha_state == "error":
             self.block("its HA state is 'error': see 'ha-manager status'")
 
+    def _plan_rule_for_proxmox(self, nodes: set[str], *, has_volumes: bool) -> None:
+        """A master of Proxmox VE knows neither replicas nor storages, so only a strict rule guides it."""
+        rule, proxmox = self._targets.node_rule(self._vmid), self._snapshot.preview.view.proxmox
+        if rule is not None and rule.strict and not rule.negative:
+            if not has_volumes:  # a node that is offline or in maintenance will fit again
+                nodes |= {
+                    node for node in rule.nodes.keys() - proxmox if any(self._targets.node_blockers(node))
+                }
+            if rule.nodes.keys() <= nodes:
+                return
+        self._plan.notes.append(
+            f"a strict rule is needed: Proxmox VE on {', '.join(sorted(proxmox))} can be the HA master"
+        )
+        self._plan_rule(sorted(nodes))
+
     def _plan_rule(self, nodes: Sequence[str]) -> None:
         rule, store = self._targets.node_rule(self._vmid), HaStore(self._host)
         text, name = f"restrict it to {', '.join(nodes)}", f"protect-{self._vmid}"
         if rule is not None and rule.strict and not rule.negative and sorted(rule.nodes) == nodes:
             return
+        is_optional = self._request.nodes and not self._snapshot.preview.view.proxmox
+        sequel = ", or omit --nodes" if is_optional else ", because a member runs Proxmox VE"
         if rule is not None and rule.comment == COMMENT and rule.resources == (self._sid,):
+            self._reserve_rule(rule.name, nodes)
             values = {"nodes": nodes, "strict": True}
             self._step(
                 text, ha_editing.update_rule, store, "node-affinity", rule.name, values, ["affinity"], None
             )
         elif rule is not None or any(each.name == name for each in self._snapshot.preview.view.config.rules):
             self.block(
-                f"HA rule '{rule.name if rule else name}' already exists for it: change that, or omit --nodes"
+                f"HA rule '{rule.name if rule else name}' already exists for it:"
+                f" make that a strict rule for {', '.join(nodes)}{sequel}"
             )
         elif ha_editing.has_groups(store):
-            self.block("the cluster still uses HA groups: put it into one, and omit --nodes")
+            self.block(
+                "the cluster still uses HA groups:"
+                f" put it into a restricted group of {', '.join(nodes)}{sequel}"
+            )
         else:
+            self._reserve_rule(name, nodes)
             values = {"resources": [self._sid], "nodes": nodes, "strict": True, "comment": COMMENT}
             self._step(text, ha_editing.add_rule, store, "node-affinity", name, values)
+
+    def _reserve_rule(self, name: str, nodes: Sequence[str]) -> None:
+        rule = NodeRule(name=name, resources=(self._sid,), nodes=dict.fromkeys(nodes, 0), strict=True)
+        for conflict in self._targets.reserve_rule(rule):
+            self.block(f"cannot restrict it to {', '.join(nodes)}: {conflict}")
 
     def _plan_backup(self, name: str, nodes: Sequence[str]) -> None:
         snapshot, guest, storage = self._snapshot, self._guest, self._snapshot.state.storages.get(name)

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from quorate.config.availability.ha import resource_id
-from quorate.config.availability.ha_model import NodeRule
+from quorate.config.availability.ha_model import NodeRule, ResourceRule
 from quorate.guests.core.config.sizes import parse_size, render_bytes
 from quorate.guests.core.replicas.entries import entries
 from quorate.guests.core.replicas.jobs import job_to
-from quorate.ha.engine.placement.rules import apply_groups
+from quorate.ha.engine.placement.rules import apply_groups, check_rules, compile_rules
 from quorate.ha.engine.placement.schedulers import Usage
 from quorate.ha.status import is_fresh
 from quorate.protection.snapshot import Snapshot
@@ -26,6 +26,11 @@ class Targets:
         """By the failing node and the target."""
         self._space: Counter[tuple[str, str]] = Counter()
         """By node and storage."""
+        self._rules = {rule.name: rule for rule in apply_groups(self._preview.view.config).rules}
+        """Including the planned ones."""
+        self._related = {
+            sid for rule in self._rules.values() if isinstance(rule, ResourceRule) for sid in rule.resources
+        }
 
     def node_blockers(self, node: str) -> Iterator[str]:
         """Yield why a node cannot run any managed guest."""
@@ -81,8 +86,21 @@ class Targets:
         return None if (free := known[node]) is None else free - self._memory[owner, node]
 
     def node_rule(self, vmid: int) -> NodeRule | None:
-        rules = (rule for rule in apply_groups(self._preview.view.config).rules if isinstance(rule, NodeRule))
-        return next((rule for rule in rules if self.sid(vmid) in rule.resources and not rule.disable), None)
+        """Return the guest's rule, or that of a guest with which it is kept together."""
+        sid, rules = self.sid(vmid), list(self._rules.values())
+        sids = {sid}
+        if sid in self._related:
+            sids.update(compile_rules(rules, self._snapshot.online).partners(sid))
+        enabled = (rule for rule in rules if isinstance(rule, NodeRule) and not rule.disable)
+        return next((rule for rule in enabled if not sids.isdisjoint(rule.resources)), None)
+
+    def reserve_rule(self, rule: NodeRule) -> list[str]:
+        """Apply a planned rule to the later guests of the request, and return its conflicts."""
+        self._rules[rule.name] = rule
+        if self._related.isdisjoint(rule.resources):
+            return []
+        problems = check_rules(self._rules.values(), self._snapshot.online)
+        return [problem.text for problem in problems if problem.rule == rule.name]
 
     def sid(self, vmid: int) -> str:
         return resource_id(self._snapshot.state.guests[vmid].kind, vmid)

@@ -1,14 +1,16 @@
 """HA beside members that run Proxmox VE or quorate 0.4."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
-from quorate.config.availability.ha_model import NodeRule
+from quorate.config.availability.ha_model import NodeRule, ResourceRule
 from quorate.doctor.problems import Kind
 from quorate.ha.engine.crm import Crm
 from quorate.ha.engine.policy import CLASSIC, PRODUCTION
 from quorate.ha.stop_impact import describe_impact
+from quorate.protection.targets import Targets
 from tests.support.cluster.what_if import GIB, Cluster
 from tests.support.ha_engine import Harness
 
@@ -64,6 +66,15 @@ def test_strict_negative_rule_is_uncertain_beside_an_older_node():
     cluster.agent("n2", protocol=1)
     assert cluster.fates("n1")["vm:100"][2] == "master"
     assert "n2 (quorate 0.4 or older)" in cluster.troubles()[Kind.HA_CONFIG]
+
+
+def test_protect_shares_a_planned_rule_with_partners_and_finds_conflicts():
+    cluster = beside_proxmox(ResourceRule(name="pair", resources=("vm:100", "vm:101"), affinity="positive"))
+    state = SimpleNamespace(guests={101: SimpleNamespace(kind="qemu")})
+    targets = Targets(SimpleNamespace(preview=cluster, online=cluster.view.members, state=state))
+    assert targets.reserve_rule(rule("n1", "n3")) == []
+    assert targets.node_rule(101) == rule("n1", "n3")
+    assert targets.reserve_rule(replace(rule("n1"), name="other", resources=("vm:101",)))
 
 
 class WithOlderNode(Harness):
