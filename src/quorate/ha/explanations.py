@@ -65,6 +65,8 @@ class Facts:
     """By SID: what a recent recovery from a replica has lost."""
     unreplicated: Mapping[str, str] = field(default_factory=dict)
     """By SID: a warning about the disks that its replication jobs leave out."""
+    failing_moves: Mapping[str, str] = field(default_factory=dict)
+    """By SID: a warning about a move that HA keeps ordering, with the remedy."""
     timers: Mapping[str, LockTimers] = field(default_factory=dict)
     """By lock: the timers of fast failover."""
 
@@ -114,8 +116,8 @@ def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
         extra = explainer(entry, facts) if explainer else {}
         if entry["type"] == "service":
             sid = str(entry["sid"])
-            replication = [texts[sid] for texts in (facts.losses, facts.unreplicated) if sid in texts]
-            extra["warnings"] = _queued(sid, facts) + replication
+            sources = (facts.failing_moves, facts.losses, facts.unreplicated)
+            extra["warnings"] = _queued(sid, facts) + [texts[sid] for texts in sources if sid in texts]
         explained.append(entry | {key: value for key, value in extra.items() if value not in (None, [])})
     return explained
 

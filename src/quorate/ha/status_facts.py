@@ -23,6 +23,7 @@ from quorate.guests.core.replicas.recent_losses import recent_losses
 from quorate.guests.migration.disks import storages_of
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
+from quorate.ha.failing_moves import read_failing_moves
 from quorate.ha.fencing.confirmations import recorded_nodes
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.status import read_fencing_status
@@ -58,6 +59,10 @@ def read_facts(store: HaStore) -> Facts:
         lacks_third_vote=votes is not None and not votes.device_votes,
         losses=_losses(store, now),
         unreplicated=_unreplicated(store, config),
+        failing_moves={
+            move.sid: f"{move.text} (run '{move.commands[0]}')"
+            for move in read_failing_moves(store, manager, agents, now)
+        },
     )
 
 

@@ -9,9 +9,12 @@ from typing import Final
 from quorate.base.errors import ClusterError
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
+from quorate.doctor.checks.ha_stranded import stranded_guests
 from quorate.doctor.problems import Kind, Trouble
+from quorate.ha.failing_moves import read_failing_moves
 from quorate.ha.failover_time import why_not_fast
 from quorate.ha.preview import Preview, list_names
+from quorate.ha.store import HaStore
 from quorate.ha.watchdog.resets import last_reset
 from quorate.node.host import Host
 
@@ -44,15 +47,19 @@ def check_ha(host: Host, nodes: Container[str] | None = None) -> Checkup:
             pending = pending[1:]
     except ClusterError as err:
         cause = str(err)
+    store = HaStore(host)
     facts = HaFacts(
         view=view,
         forecasts=forecasts,
         fencing_problems=preview.fencing.problems,
         timing_problem=timing_problem,
         resets={node: reset for node in view.members if (reset := last_reset(host.cfs, node))},
+        failing_moves=read_failing_moves(store, view.manager, view.agents, view.wall_time)
+        if view.manager
+        else (),
     )
     unchecked = (f"the effect of a failure of {list_names(pending)}: {cause}",) if pending else ()
-    return Checkup(tuple(diagnose(facts)), unchecked)
+    return Checkup((*stranded_guests(store, view), *diagnose(facts)), unchecked)
 
 
 def check_fast_failover(host: Host) -> list[Trouble]:

@@ -13,6 +13,7 @@ from quorate.ha.engine.older_nodes import unsupported_settings
 from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.engine.what_if import Forecast
+from quorate.ha.failing_moves import FailingMove
 from quorate.ha.preview import list_names
 from quorate.ha.status import is_fresh
 from quorate.ha.watchdog.resets import Reset
@@ -33,6 +34,7 @@ class HaFacts:
     fencing_problems: Sequence[str] = ()
     timing_problem: str | None = None
     resets: Mapping[str, Reset] = field(default_factory=dict)
+    failing_moves: Sequence[FailingMove] = ()
 
     @property
     def manager(self) -> ManagerStatus:
@@ -44,7 +46,7 @@ def diagnose(facts: HaFacts) -> list[Trouble]:
     checks: list[Callable[[HaFacts], Iterator[Trouble]]] = [_config, _resets]
     if facts.view.config.resources and facts.view.quorate:
         checks += [_master, _agents, _errors, _waiting, _majority, _failover, _memory, _quorum_at_risk]
-        checks += [_timing, _power_fencing, _disarmed, _maintenance]
+        checks += [_timing, _power_fencing, _disarmed, _maintenance, _moves]
     return [trouble for check in checks for trouble in check(facts)]
 
 
@@ -157,6 +159,13 @@ def _is_stuck(facts: HaFacts, service: Service) -> bool:
     if service.state == "fence" or not facts.view.members.get(service.node):
         return silence > FENCE_SECONDS
     return service.state in {"stopped", "request_start"} and service.reason is not None
+
+
+def _moves(facts: HaFacts) -> Iterator[Trouble]:
+    if moves := facts.failing_moves:
+        commands = tuple(dict.fromkeys(command for move in moves for command in move.commands))
+        evidence = _lines(f"{move.sid}: {move.text}" for move in moves)
+        yield Trouble(Kind.HA_MOVE_FAILING, evidence, commands[:MAX_LINES], CLUSTER)
 
 
 def _majority(facts: HaFacts) -> Iterator[Trouble]:
