@@ -35,7 +35,7 @@ def cluster(laboratories, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _expected(allow_warnings):
-    allow_warnings(f"{NODE_FAILURE}|vm:10[12]|:qmigrate:102:|:qmstart:101:")
+    allow_warnings(f"{NODE_FAILURE}|vm:10[12]|:qmigrate:102:|:qmstart:101:|target node 'n1' is offline")
 
 
 def test_protect_adds_the_rule_without_which_nothing_says_ok(cluster):
