@@ -16,7 +16,7 @@ from quorate.config.availability.ha_files import build_rule
 from quorate.config.availability.ha_model import Group, NodeRule, Problem, Rule
 from quorate.config.availability.ha_sections import Format, HaFile
 from quorate.guests.core.config.sizing import current_section
-from quorate.ha.engine.older_nodes import negative_rule_problem
+from quorate.ha.engine.placement.older_nodes import negative_rule_problem
 from quorate.ha.engine.placement.rules import check_node_names, check_rules
 from quorate.ha.store import HaStore
 from quorate.schema import parse_boolean

@@ -15,7 +15,7 @@ from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import FENCED, AgentStatus, ManagerStatus, Service
 from quorate.config.availability.ha_timers import LockTimers
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
-from quorate.ha.engine.older_nodes import unsupported_settings
+from quorate.ha.engine.placement.older_nodes import unsupported_settings
 from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.timing import LOCK_LIFETIME
 from quorate.ha.status import INACTIVE_STATES, Entry, is_fresh

@@ -17,7 +17,7 @@ from quorate.cfs.peers import NO_LIVE_MIGRATION, proxmox_nodes
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import AgentStatus, FailedMoves, ManagerStatus
 from quorate.ha.engine.jobs import MAX_MESSAGE
-from quorate.ha.engine.move_history import retry_window
+from quorate.ha.engine.placement.move_history import retry_window
 from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.status import is_fresh
 from quorate.ha.store import HaStore

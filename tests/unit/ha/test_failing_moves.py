@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.cfs.client import Cfs
-from quorate.doctor.checks import ha_stranded
+from quorate.doctor import ha_stranded
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.doctor.problems import Kind
 from quorate.guests.core.replicas.records import Replica

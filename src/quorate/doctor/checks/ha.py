@@ -9,7 +9,7 @@ from typing import Final
 from quorate.base.errors import ClusterError
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
-from quorate.doctor.checks.ha_stranded import stranded_guests
+from quorate.doctor.ha_stranded import stranded_guests
 from quorate.doctor.problems import Kind, Trouble
 from quorate.ha.failing_moves import read_failing_moves
 from quorate.ha.failover_time import why_not_fast

@@ -9,7 +9,7 @@ from typing import Final
 from quorate.config.availability.ha_state import ManagerStatus, Service
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.sizes import render_bytes
-from quorate.ha.engine.older_nodes import unsupported_settings
+from quorate.ha.engine.placement.older_nodes import unsupported_settings
 from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.engine.what_if import Forecast

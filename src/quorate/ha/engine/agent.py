@@ -19,8 +19,8 @@ from quorate.ha.engine.effects import (
 )
 from quorate.ha.engine.guarded_lock import GuardedLock
 from quorate.ha.engine.jobs import Jobs
-from quorate.ha.engine.move_history import MoveHistory
 from quorate.ha.engine.placement.assignments import Assignments
+from quorate.ha.engine.placement.move_history import MoveHistory
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.view import ClusterView
 

@@ -11,7 +11,7 @@ from quorate.ha.engine.disarm import defers_disarm, step_disarm
 from quorate.ha.engine.effects import EffectError, Report, Steps, WriteManagerStatus
 from quorate.ha.engine.group_conversion import GroupConversion
 from quorate.ha.engine.master_state import MasterState, Wait
-from quorate.ha.engine.older_nodes import move_may_kill
+from quorate.ha.engine.placement.older_nodes import move_may_kill
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.reasons import explain_nodes, explain_services
 from quorate.ha.engine.recovery import Fencing

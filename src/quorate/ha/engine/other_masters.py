@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 
 from quorate.config.availability.ha_model import NodeRule
-from quorate.ha.engine.older_nodes import negative_rule_problem
+from quorate.ha.engine.placement.older_nodes import negative_rule_problem
 from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.engine.view import ClusterView
 

@@ -15,7 +15,7 @@ from quorate.config.availability.ha_state import (
 )
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait
-from quorate.ha.engine.older_nodes import move_may_kill
+from quorate.ha.engine.placement.older_nodes import move_may_kill
 from quorate.ha.engine.placement.selection import Selection
 from quorate.ha.engine.protection import (
     confirm_off_hint,
