@@ -1,4 +1,7 @@
-"""The Python half of the script ``pve-container``: ``launch|relaunch ID SCRIPT``, and ``cleanup ID``."""
+"""The Python half of the script ``pve-container``: ``launch|relaunch ID SCRIPT``, and ``cleanup ID``.
+
+``late-stop ID`` is the unit of `guests.migration.late_stop`.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from typing import Final
 
+from quorate.base.process.commands import own_command
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -36,6 +40,8 @@ def main(argv: Sequence[str]) -> int:
     try:
         if action == "cleanup":
             _clean_up(config)
+        elif action == "late-stop":
+            _start_after_late_stop(config)
         else:
             {"launch": _launch, "relaunch": _relaunch}[action](config, *script)
     except (GuestError, CfsError) as err:
@@ -101,6 +107,14 @@ def _clean_up(config: ConfigStore) -> None:
     with ExitStack() as stack:
         # No waiting: a task that holds the lock may itself wait for this unit.
         control.after_exit(config, has_lock=_try_lock(config, stack))
+
+
+def _start_after_late_stop(config: ConfigStore) -> None:
+    from quorate.guests.migration.late_stop import needs_start
+
+    if needs_start(config.host, config.vmid):
+        unit.wait_until_inactive(config.host, config.vmid)  # its cleanup holds the config lock
+        os.execv(sys.executable, [*own_command("commands.pct.main"), "start", str(config.vmid)])
 
 
 def _try_lock(config: ConfigStore, stack: ExitStack) -> bool:

@@ -16,6 +16,7 @@ from quorate.guests.core.startup import graceful_stop_limit
 from quorate.guests.lxc.run import control
 from quorate.guests.lxc.run.runtime import RunFiles
 from quorate.guests.lxc.run.unit import ShutdownTimeoutError
+from quorate.guests.migration import late_stop
 from quorate.node.host import Host
 
 NOT_KILLED: Final = "a drain does not kill it"
@@ -45,7 +46,8 @@ def shut_down(host: Host, vmid: int, timeout: int | None) -> None:
     try:
         control.shutdown(host, vmid, timeout=timeout, force=not is_spared(host, vmid), skiplock=True)
     except ShutdownTimeoutError as err:
+        late_stop.watch(host, vmid)
         raise ShutdownTimeoutError(
-            f"CT {vmid} did not shut down within {timeout} s, and {NOT_KILLED}. It may still stop. Raise"
-            f" 'down' in its option 'startup', or run 'pct stop {vmid}'"
+            f"CT {vmid} did not shut down within {timeout} s, and {NOT_KILLED}. If it still stops, it is"
+            f" started again. Raise 'down' in its option 'startup', or run 'pct stop {vmid}'"
         ) from err
