@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import lru_cache
+from typing import Final
 
+from quorate.cfs.client import Guest
 from quorate.cfs.maintenance import read_drains
 from quorate.cfs.peers import NO_LIVE_MIGRATION
 from quorate.config.availability.ha import resource_id
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.drain.planner import Move, Resident, Targets, plan_moves
+from quorate.guests.core.config.store import check_lock
+from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import managed_guests
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.records import read_replicas
@@ -22,6 +26,9 @@ from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.engine.view import GuestLoad
 from quorate.node.host import Host
 from quorate.protection.snapshot import Snapshot
+
+_PASSING_LOCKS: Final = ("backup", "migrate")
+"""A drain waits for a backup, and a migration resolves an interrupted one."""
 
 
 def running_guests(host: Host) -> set[int]:
@@ -70,7 +77,29 @@ class ClusterFacts:
         def blocker(guest: Resident, target: str) -> str | None:
             return self._blocker(guest, target, with_local_disks) or further_blocker(guest, target)
 
-        return plan_moves(residents, self._targets(node, preferred), blocker)
+        closed = {other: self._why_closed(other) for other in sorted(self.view.members.keys() - {node})}
+        return plan_moves(residents, self._targets(closed, preferred), blocker)
+
+    def plan_return(self, node: str, vmids: Collection[int], starting: Collection[int] = ()) -> list[Move]:
+        """Plan the moves of guests back to their node. ``starting``: those that are to be started there."""
+
+        def blocker(guest: Resident, target: str) -> str | None:
+            return self._blocker(guest, target, with_local_disks=True)
+
+        tied, residents = [], []
+        for vmid in sorted(self._guests.keys() & vmids):
+            load, owner = self._load(vmid), self._guests[vmid].node
+            guest = self._resident(vmid, is_running=load.running or vmid in starting)
+            # What would equally keep it from the node that it is on is no fault of its home
+            if (
+                (cause := blocker(guest, node))
+                and self._config(vmid) is not None
+                and cause == blocker(guest, owner)
+            ):
+                tied.append(Move(guest, None, cause, is_tied=True))
+            else:  # by its use, or an overcommitted node would not get its own guests back
+                residents.append(replace(guest, memory=load.memory))
+        return [*tied, *plan_moves(residents, self._targets({node: self._why_unknown(node)}), blocker)]
 
     def exposed(self, node: str, moves: Collection[Move]) -> list[str]:
         """Warn of each managed guest whose only replica is on the node once it is drained."""
@@ -96,9 +125,11 @@ class ClusterFacts:
             return f"HA does not act on {', '.join(stuck)}: see 'ha-manager status'"
         return None
 
+    def _load(self, vmid: int) -> GuestLoad:
+        return self._preview.load.guests.get(resource_id(self._guests[vmid].kind, vmid), GuestLoad())
+
     def _resident(self, vmid: int, *, is_running: bool) -> Resident:
-        kind = self._guests[vmid].kind
-        load = self._preview.load.guests.get(resource_id(kind, vmid), GuestLoad())
+        kind, load = self._guests[vmid].kind, self._load(vmid)
         resident = Resident(
             vmid=vmid,
             kind=kind,
@@ -110,10 +141,11 @@ class ClusterFacts:
         # A container's limit is usually far above its use
         return replace(resident, memory=load.memory) if load.running and not resident.is_live else resident
 
-    def _targets(self, node: str, preferred: Collection[str]) -> Targets:
-        loads, others = self._preview.load.nodes, sorted(self.view.members.keys() - {node})
-        closed = {other: cause for other in others if (cause := self._why_closed(other)) is not None}
-        free = {name: loads[name].max_memory - loads[name].memory for name in others if name not in closed}
+    def _targets(self, nodes: Mapping[str, str | None], preferred: Collection[str] = ()) -> Targets:
+        """``nodes``: the candidates, each with the reason why it takes no guests, if any."""
+        loads = self._preview.load.nodes
+        closed = {name: cause for name, cause in nodes.items() if cause is not None}
+        free = {name: loads[name].max_memory - loads[name].memory for name in nodes if name not in closed}
         return Targets(
             free_memory=free,
             closed=closed,
@@ -129,15 +161,24 @@ class ClusterFacts:
             return "drained"
         if self.view.manager is not None and self.view.manager.wants_maintenance(node):
             return "in HA maintenance"
+        return self._why_unknown(node)
+
+    def _why_unknown(self, node: str) -> str | None:
         return None if node in self._preview.load.nodes else "memory unknown, because pvestatd is silent"
 
     def _blocker(self, guest: Resident, node: str, with_local_disks: bool) -> str | None:
+        """Return why the guest could not migrate to a node. Its own node is checked like any other."""
         if (file := self._config(guest.vmid)) is None:
             return "it has just moved"
+        if file.current.values.get("lock") not in _PASSING_LOCKS:
+            try:
+                check_lock(guest.kind, file)
+            except GuestError as err:
+                return str(err)
         agent = self.view.agents.get(node)
         if guest.is_managed and agent is not None and agent.unavailable is not None:
             return agent.unavailable
-        cause = self._config_blocker(self._guests[guest.vmid], file, node)
+        cause = self._config_blocker(Guest("", guest.kind), file, node)
         if cause is None and guest.is_running:
             cause = next(self._snapshot.config_blockers(file.current.values, node), None)
         if cause is None and guest.is_live:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
@@ -11,6 +11,7 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.waiting import wait_until
 from quorate.cfs.guest_locks import guests_locked_by
+from quorate.cfs.peers import spares_containers
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resource_id
 from quorate.config.availability.ha_commands import command_lines
@@ -96,8 +97,17 @@ class Mover:
             LocalGuest(vmid=vmid, kind=guests[vmid].kind)
             for vmid in sorted((targets.keys() & guests) - managed)
         ]
+        sources = {guests[guest.vmid].node for guest in direct} - {host.node}
+        older = {node for node in sources if not spares_containers(host.cfs, node)}
+
+        def move(guest: LocalGuest) -> str | None:
+            source, target = guests[guest.vmid].node, targets[guest.vmid]
+            if self._is_cancelled():
+                return "cancelled"
+            return self._fetch(guest, source, target) if source in older else self._migrate(guest, target)
+
         with ThreadPoolExecutor(self._store.config().settings.max_workers) as pool:
-            results = pool.map(lambda guest: self._migrate(guest, targets[guest.vmid]), direct)
+            results = pool.map(move, direct)
             errors = {guest.vmid: error for guest, error in zip(direct, results, strict=True)}
         if lines or begin_maintenance:
             self._await_ha("move its guests", lambda status: self._is_settled(status, sids.values()))
@@ -165,9 +175,12 @@ class Mover:
             self._pct(node, "start", vmid)
 
     def _pct(self, node: str, verb: str, vmid: int, *arguments: str, timeout: float = MAX_SECONDS) -> str:
+        return self._run_on(node, ["pct", verb, str(vmid), *arguments], timeout)
+
+    def _run_on(self, node: str, argv: Sequence[str], timeout: float = MAX_SECONDS) -> str:
         """The guest's own task has the time limits, and SSH notices a dead node."""
         remote = Remote(self._host, node, options=keep_alive(15, 3))
-        command = shlex.join(["pct", verb, str(vmid), *arguments])
+        command = shlex.join(argv)
         try:
             return remote.run(command, timeout=timeout).stdout
         except CommandError as err:
@@ -181,9 +194,16 @@ class Mover:
             workers = self._store.config().settings.max_workers
             run_action(self._host, ROOT, action, options, only=vmids, workers=workers)
 
+    def _fetch(self, guest: LocalGuest, source: str, target: str) -> str | None:
+        """0.3 has no ``pvesh guest-action``. A running container is refused: see `fetch_container`."""
+        tool, *options = {"qemu": ("qm", "--online", "--with-local-disks"), "lxc": ("pct",)}[guest.kind]
+        try:
+            self._run_on(source, [tool, "migrate", str(guest.vmid), target, *options])
+        except ClusterError as err:
+            return str(err)
+        return None
+
     def _migrate(self, guest: LocalGuest, target: str) -> str | None:
-        if self._is_cancelled():
-            return "cancelled"
         by_type = {"qemu": {"online": True, "with-local-disks": True}, "lxc": {"restart": True}}
         return act_on_guest(
             self._host, ROOT, Action.MIGRATE, guest, {"target": target, **by_type[guest.kind]}

@@ -43,6 +43,8 @@ class Move:
     guest: Resident
     target: str | None
     reason: str = ""
+    is_tied: bool = False
+    """On the way home: the cause is the guest's own state, such as a lock, and not its home's."""
 
     @property
     def is_interrupting(self) -> bool:

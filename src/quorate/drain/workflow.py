@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.waiting import wait_until
+from quorate.cfs.guest_locks import guests_locked_by
 from quorate.cfs.maintenance import read_drain, write_drain
 from quorate.cfs.peers import spares_containers
 from quorate.config.maintenance.drain import Drain, Phase
@@ -17,6 +18,7 @@ from quorate.config.maintenance.upgrade import DEFAULT_MINUTES
 from quorate.drain.facts import ClusterFacts, running_guests
 from quorate.drain.mover import HA_SECONDS, POLL_SECONDS, SHUTDOWN_SECONDS, Mover
 from quorate.drain.planner import MIGRATES_LIVE, Move, Resident
+from quorate.drain.way_home import plan_way_home
 from quorate.guests.core.local import managed_guests
 from quorate.guests.core.replicas.marks import Mark, mark_change
 from quorate.guests.migration.shutdown_policy import NOT_KILLED
@@ -53,6 +55,8 @@ class DrainPlan:
     visitors: Collection[int] = ()
     """Guests that belong to another drained node."""
     warnings: Sequence[str] = ()
+    refusals: Mapping[tuple[int, str], str] = field(default_factory=dict)
+    """By guest and target: the results of the checks that only the guest's own node can make."""
 
     @classmethod
     def of(cls, facts: ClusterFacts, node: str, moves: Sequence[Move], options: DrainOptions) -> DrainPlan:
@@ -78,13 +82,15 @@ class DrainPlan:
 def plan_drain(host: Host, options: DrainOptions, failed: Mapping[int, str] | None = None) -> DrainPlan:
     """Plan with the checks that only this node can make. ``failed``: a target to avoid, by guest."""
     facts, avoided = ClusterFacts(host), failed or {}
+    refusals: dict[tuple[int, str], str] = {}
 
     def blocker(guest: Resident, target: str) -> str | None:
         if avoided.get(guest.vmid) == target:
             return "the migration there has failed"
-        return (
-            "; ".join(load_guest(host, guest.vmid).migration_blockers(target, with_local_disks=True)) or None
-        )
+        causes = load_guest(host, guest.vmid).migration_blockers(target, with_local_disks=True)
+        if causes and not guests_locked_by(host.cfs, "backup", [guest.vmid]):  # a drain waits for that
+            refusals[guest.vmid, target] = "; ".join(causes)
+        return refusals.get((guest.vmid, target))
 
     moves = facts.plan(
         host.node,
@@ -99,7 +105,7 @@ def plan_drain(host: Host, options: DrainOptions, failed: Mapping[int, str] | No
         Move(move.guest, avoided[move.guest.vmid]) if not move.target and move.guest.vmid in avoided else move
         for move in moves
     ]
-    return DrainPlan.of(facts, host.node, moves, options)
+    return replace(DrainPlan.of(facts, host.node, moves, options), refusals=refusals)
 
 
 def drain(host: Host, options: DrainOptions) -> str:
@@ -131,6 +137,7 @@ def drain(host: Host, options: DrainOptions) -> str:
             failed = {vmid: targets[vmid] for vmid in errors}
             host.out.line(_failures(errors))
         if errors:
+            _end_retries(host, mover, record, errors)
             raise ClusterError(f"cannot drain {host.node}: {_failures(errors)}")
         # Last, so that they are down for as short as possible
         unmovable = {move.guest.vmid for move in plan.moves if move.target is None}
@@ -176,32 +183,37 @@ def undrain(
         write_drain(host.cfs, host.node, record)
         # Before the maintenance ends, or HA could have an older node move them
         fetched = _release_from_older_nodes(host, mover, record) if move_home else {}
-        if record.sets_maintenance:
-            mover.end_maintenance()
-            record.sets_maintenance = False
-            write_drain(host.cfs, host.node, record)
+        _end_maintenance(host, mover, record)
         _start(host, mover, record, {*record.stopped} - fetched.keys())
         _return_to_ha(host, mover, record, {*record.ignored} - fetched.keys())
-        for vmid, node in fetched.items():
-            mover.await_backups([vmid], backup_timeout)
-            if is_cancelled():
-                raise ClusterError(f"the return of the guests to {host.node} was cancelled")
-            _fetch(host, mover, record, vmid, node)
+        tied: dict[int, str] = {}
         errors: dict[int, str] = {}
         for _ in range(ATTEMPTS * move_home):
-            away = _away(host, host.node, record)
+            away = {vmid: node for vmid, node in _away(host, host.node, record).items() if vmid not in tied}
             if mover.in_maintenance():  # the administrator's
                 away = {vmid: away[vmid] for vmid in away.keys() - managed_guests(host.cfs)}
             mover.await_backups(away, backup_timeout)
-            for vmid, node in away.items():
-                host.out.line(f"guest {vmid}: returns from {node}")
-            errors = mover.migrate(dict.fromkeys(away, host.node)) if away else {}
-            if not _may_retry(errors):
+            plan = plan_way_home(host, away, fetched, is_cancelled)
+            tied |= plan.tied
+            coming = sorted(away.keys() - tied.keys() - plan.refused.keys())
+            for vmid in filter(fetched.__contains__, coming):
+                mover.await_backups([vmid], backup_timeout)
+                if is_cancelled():
+                    raise ClusterError(f"the return of the guests to {host.node} was cancelled")
+                _fetch(host, mover, record, vmid, away[vmid])
+            targets = {vmid: host.node for vmid in coming if vmid not in fetched}
+            for vmid in targets:
+                host.out.line(f"guest {vmid}: returns from {away[vmid]}")
+            failed = mover.migrate(targets) if targets else {}
+            errors = {**plan.refused, **failed}
+            if not _may_retry(failed):
                 break
+        _start(host, mover, record, {*record.stopped})  # those that stay on an older node
         if errors:
-            raise ClusterError(f"cannot bring all guests back to {host.node}: {_failures(errors)}")
+            raise _return_error(host, record, "all guests", _failures(errors))
+        _return_to_ha(host, mover, record, record.ignored)
         write_drain(host.cfs, host.node, None)
-        return _describe_away(_away(host, host.node, record))
+        return _describe_away(_away(host, host.node, record), tied)
 
 
 def abandon(host: Host, node: str) -> str:
@@ -214,7 +226,7 @@ def abandon(host: Host, node: str) -> str:
     write_drain(host.cfs, node, None)
     down = {*record.stopped} - {*record.ignored}
     stopped = f"shut down and not started again: {_names(down)}" if down else ""
-    return "; ".join(filter(None, (_describe_away(_away(host, node, record)), stopped)))
+    return "; ".join(filter(None, (_describe_away(_away(host, node, record), {}), stopped)))
 
 
 def _begin(host: Host, mover: Mover, plan: DrainPlan, options: DrainOptions) -> Drain:
@@ -227,6 +239,23 @@ def _begin(host: Host, mover: Mover, plan: DrainPlan, options: DrainOptions) -> 
     record.guests = sorted({*record.guests, *(move.guest.vmid for move in plan.moves)} - {*plan.visitors})
     write_drain(host.cfs, host.node, record)
     return record
+
+
+def _end_retries(host: Host, mover: Mover, record: Drain, errors: Mapping[int, str]) -> None:
+    """During maintenance, HA would ask a slow container to shut down again and again."""
+    slow = {vmid for vmid, error in errors.items() if NOT_KILLED in error} & managed_guests(host.cfs)
+    if slow and record.sets_maintenance:
+        host.out.line(f"{host.node} takes guests again, so that HA leaves guest {_names(slow)} alone")
+        record.phase = Phase.RETURNING
+        write_drain(host.cfs, host.node, record)
+        _end_maintenance(host, mover, record)
+
+
+def _end_maintenance(host: Host, mover: Mover, record: Drain) -> None:
+    if record.sets_maintenance:
+        mover.end_maintenance()
+        record.sets_maintenance = False
+        write_drain(host.cfs, host.node, record)
 
 
 def _shut_down(host: Host, mover: Mover, record: Drain, vmids: set[int]) -> None:
@@ -297,8 +326,7 @@ def _fetch(host: Host, mover: Mover, record: Drain, vmid: int, node: str) -> Non
     try:
         mover.fetch_container(node, vmid)
     except ClusterError as err:
-        note = f". HA ignores guest {_names(record.ignored)} until the drain ends" if record.ignored else ""
-        raise ClusterError(f"cannot bring guest {vmid} back to {host.node}: {err}{note}") from err
+        raise _return_error(host, record, f"guest {vmid}", str(err)) from err
     _start(host, mover, record, {vmid})
     _return_to_ha(host, mover, record, [vmid])
 
@@ -334,8 +362,17 @@ def _away(host: Host, node: str, record: Drain) -> dict[int, str]:
     return {vmid: owners[vmid].node for vmid in record.guests if vmid in owners and owners[vmid].node != node}
 
 
-def _describe_away(away: Mapping[int, str]) -> str:
-    return "not at home: " + ", ".join(f"{vmid} (on {node})" for vmid, node in away.items()) if away else ""
+def _describe_away(away: Mapping[int, str], reasons: Mapping[int, str]) -> str:
+    places = {vmid: f"{node}: {reasons[vmid]}" if vmid in reasons else node for vmid, node in away.items()}
+    return "not at home: " + ", ".join(f"{vmid} (on {text})" for vmid, text in places.items()) if away else ""
+
+
+def _return_error(host: Host, record: Drain, subject: str, cause: str) -> ClusterError:
+    note = f". HA ignores guest {_names(record.ignored)} until the drain ends" if record.ignored else ""
+    return ClusterError(
+        f"cannot bring {subject} back to {host.node}: {cause}{note}. Try again, or leave the guests where"
+        f" they are with 'pvecm node undrain {host.node} --keep-guests'"
+    )
 
 
 def _failures(errors: Mapping[int, str]) -> str:

@@ -156,7 +156,11 @@ def plan_nodes(
         if drain or options.reboot != "never":
             updated = [each.node for each in plans if each.left_out != MANUAL]
             moves = facts.plan(
-                node, frozenset(survey.running), with_local_disks=options.with_local_disks, preferred=updated
+                node,
+                frozenset(survey.running),
+                with_local_disks=options.with_local_disks,
+                preferred=updated,
+                further_blocker=survey.refusal,
             )
             blockers += DrainPlan.of(facts, node, moves, shutdown).blockers if drain else ()
         plans.append(

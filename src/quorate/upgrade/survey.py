@@ -12,6 +12,8 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.config.maintenance.fields import dump_object, from_values, parse_object
 from quorate.drain.facts import running_guests
+from quorate.drain.planner import Resident
+from quorate.drain.workflow import DrainOptions, plan_drain
 from quorate.node.apt.changes import Changes
 from quorate.node.apt.installer import Installer
 from quorate.node.apt.packages import REFRESH_TIMEOUT
@@ -33,6 +35,8 @@ class Survey:
     unconfigured: list[str] = field(default_factory=list)
     pending_reboot: str = ""
     running: list[int] = field(default_factory=list)
+    refusals: dict[str, str] = field(default_factory=dict)
+    """`DrainPlan.refusals` of the node's own dry run, by "VMID TARGET"."""
     blockers: list[str] = field(default_factory=list)
     has_guards: bool = False
     """False from 0.4, whose turn may kill guests, remove unplanned packages and interrupt dpkg."""
@@ -42,6 +46,9 @@ class Survey:
     def changes(self) -> Changes:
         return Changes([Upgrade(*entry[:3]) for entry in self.upgrades], self.removals, self.unconfigured)
 
+    def refusal(self, guest: Resident, target: str) -> str | None:
+        return self.refusals.get(f"{guest.vmid} {target}")
+
 
 def survey_node(host: Host, packages: Sequence[str]) -> bytes:
     """Refresh the package lists, and return this node's survey. Raises QuorateError and OSError."""
@@ -49,6 +56,7 @@ def survey_node(host: Host, packages: Sequence[str]) -> bytes:
     installer = Installer(host, package_files.verified(host.settings, packages))
     with redirect_stdout(StringIO()):
         installer.refresh(SILENCE_SECONDS)
+        refusals = plan_drain(host, DrainOptions(user="", with_local_disks=True)).refusals
     changes = installer.changes()
     survey = Survey(
         upgrades=[list(each) for each in changes.upgrades],
@@ -56,6 +64,7 @@ def survey_node(host: Host, packages: Sequence[str]) -> bytes:
         unconfigured=list(changes.unconfigured),
         pending_reboot=reboot_reason(host.settings) or "",
         running=sorted(running_guests(host)),
+        refusals={f"{vmid} {target}": cause for (vmid, target), cause in refusals.items()},
         blockers=[] if changes.is_empty else installer.blockers(changes),
         has_guards=True,
     )

@@ -8,6 +8,7 @@ from lab import wait_for
 from lab.cluster import wait_writable
 from lab.guests.debian_container import ensure_busybox_template
 from lab.guests.ha import HaCluster
+from lab.guests.updates import UpdateRepository
 from tests.lab.containers.support_running_containers import upload_template
 from tests.lab.ha.support_health import limited_api, protection, sh, wait_findings
 from tests.lab.restic.support_restic import finish, start_in_background
@@ -164,7 +165,13 @@ def test_containers_get_their_down_time_and_are_not_killed_on_the_way_out_or_hom
         add_container(n1, vmid)
     sh(n1, "ha-manager add ct:201 --wait")
     timeouts = [f"CT {vmid} did not shut down within 7 s" for vmid in vmids]
-    assert_spared("pvecm node drain n1", *timeouts)
+    assert_spared("pvecm node drain n1", *timeouts, "so that HA leaves guest 201 alone")
+    assert "maintenance" not in sh(n1, "ha-manager status")
+    init = "lxc-info --pid --no-humanize --name 200 || true"
+    before = sh(n1, init)
+    sh(n1, f"pct exec 200 rm /stubborn; kill -PWR {before}")  # its shutdown ends late
+    wait_for(lambda: sh(n1, init).strip() not in ("", before.strip()), timeout=120, period=2, what="CT 200")
+    sh(n1, "pct exec 200 touch /stubborn")
     on_each("pct exec {} rm /stubborn")
     sh(n1, "pvecm node drain n1")
     assert_spared("pvecm node undrain n1", *timeouts)
@@ -174,13 +181,37 @@ def test_containers_get_their_down_time_and_are_not_killed_on_the_way_out_or_hom
         node.python(AS_OLDER_VERSION)
     assert_spared("pvecm node undrain n1", "guest 200", "within 7 s", "HA ignores guest 201")
     on_each("pct exec {} rm /stubborn")
-    sh(n1, "pvecm node undrain n1")
+    sh(n1, "qm migrate 101 n2 --online; pvecm node undrain n1")
+    assert set(owners(n1).values()) == {"n1"}
     for node in lab.nodes[1:]:
         node.systemctl("start", "pvestatd")
     assert sh(n1, "pct status 200; pct status 201").count("running") == 2
     assert ha_states(n1, "ct:201") == ["started"]
     sh(n1, "ha-manager remove ct:201")
     on_each("pct stop {0}; pct destroy {0}")
+
+
+def test_update_and_dry_run_refuse_the_same_guests(lab, tmp_path):
+    n1, n2, _ = lab.nodes
+    UpdateRepository(tmp_path / "updates", [n1])
+    sh(n1, "qm set 101 --lock migrate; qm set 102 --lock backup")  # only n1 knows that nothing resolves 101's
+    commands = ("node drain n1 --dry-run", "upgrade plan --nodes n1 --reboot always")
+    outputs = [sh(n2, f"pvecm {command}", fails=True) for command in commands]
+    sh(n1, "qm unlock 101; qm unlock 102")
+    for output in outputs:
+        assert "vm:101: cannot move (n2, n3: VM is locked (migrate)" in output
+        assert "vm:102: migrates live to n3" in output
+
+
+def test_guest_that_was_hibernated_while_away_stays_there(lab):
+    n1 = lab.nodes[0]
+    sh(n1, "pvecm node drain n1")
+    away = lab.node(owners(n1)[101])
+    sh(away, "qm set 101 --lock suspended")
+    assert f"not at home: 101 (on {away.name}: VM is locked (suspended)" in sh(n1, "pvecm node undrain n1")
+    assert_no_flags(n1)
+    sh(away, "qm unlock 101; qm migrate 101 n1 --online")
+    assert owners(n1) == HOME
 
 
 def test_guest_that_stopped_during_an_unfinished_drain_is_named(lab):

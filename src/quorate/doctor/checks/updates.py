@@ -46,8 +46,12 @@ def check_planned_work(host: Host) -> list[Trouble]:
     if drain is not None and (run is None or drain.run != run.id):
         evidence = f"{host.node} is {drain.phase}, by {drain.user}"
         evidence += f"; shut down: {list_names(map(str, drain.stopped))}" if drain.stopped else ""
-        command = f"pvecm node undrain {host.node}  # once the work is done"
-        troubles.append(Trouble(Kind.NODE_DRAINED, evidence, (command,)))
+        undrain = f"pvecm node undrain {host.node}"
+        advice = (
+            f"{undrain}  # once the work is done",
+            f"{undrain} --keep-guests  # or leave its guests away",
+        )
+        troubles.append(Trouble(Kind.NODE_DRAINED, evidence, advice))
     if run is None or run.current is None:
         return troubles
     if run.state == State.PAUSED and (run.resumes or host.clock.now() - run.id > START_SECONDS):

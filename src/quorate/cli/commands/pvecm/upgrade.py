@@ -153,12 +153,18 @@ def _follow_run(settings: Settings, *good: str) -> int:
 def _on_node(settings: Settings, operation: Operation, params: Params) -> int:
     from quorate.cluster.remote import Remote, keep_alive
     from quorate.node.host import Host
+    from quorate.upgrade.survey import is_supported
 
     host, node = Host(settings=settings), params["node"]
     if node == host.node:
         return _follow_task(settings, operation, params)
     if (member := host.cfs.members().nodes.get(node)) is None or not member.online:
         raise ClusterError(f"node '{node}' is offline" if member else f"no such node: {node}")
+    if not is_supported(host, node):
+        raise ClusterError(
+            f"cannot {operation.name} '{node}', which runs Proxmox VE or a version of quorate before 0.4:"
+            " upgrade it first, or run 'pvenode migrateall' there"
+        )
     options = [
         f"--{key}={int(value) if isinstance(value, bool) else value}"
         for key, value in params.items()
