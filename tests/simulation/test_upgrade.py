@@ -107,6 +107,14 @@ def test_kernel_that_does_not_run_pauses_without_another_reboot():
     assert world.nodes["n1"].reboots == 1
 
 
+@pytest.mark.parametrize(("seconds", "announced"), [(150, ["done"]), (10_000, ["paused", "aborted"])])
+def test_download_waits_for_a_held_lock_until_the_timeout(seconds, announced):
+    world = World()
+    world.nodes["n1"].locked_until = seconds
+    world.play(control.request_abort)
+    assert world.announced == announced
+
+
 def test_reboot_waits_for_the_dpkg_of_another_program():
     world = World()
     world.nodes["n1"].foreign_dpkg_until = 150

@@ -167,7 +167,7 @@ class SimulatedNode:
         self.jobs, self.dpkg_until, self.broken = {}, 0, []
         self.heard = self.isolated_until = self.healthy_at = 0
         self.foreign_dpkg_until, self.is_half_configured = 0, False
-        self.removals = []
+        self.removals, self.locked_until = [], 0
 
     @property
     def has_quorum(self):
@@ -275,8 +275,14 @@ class SimulatedNode:
         return []
 
     @call
+    def lock_holders(self):
+        return ["apt-get holds dpkg's lock"] * (self.world.time < self.locked_until)
+
+    @call
     def download(self, run):
         self.touch()
+        if self.world.time < self.locked_until:
+            raise ClusterError("Unable to acquire the dpkg frontend lock")
 
     @call
     def install_exists(self, attempt):

@@ -9,7 +9,7 @@ from typing import Any
 from quorate.base.errors import ClusterError
 from quorate.cfs.log import record
 from quorate.cfs.maintenance import change_run, read_run, read_silence
-from quorate.config.maintenance.upgrade import Options, Progress, Run
+from quorate.config.maintenance.upgrade import Options, Run
 from quorate.node.apt.installer import Installer
 from quorate.node.apt.job import AptJob
 from quorate.node.boot import reboot_reason
@@ -53,7 +53,7 @@ def start(host: Host, user: str, nodes: Sequence[str], options: Options, files: 
         user=user,
         options=options,
         baseline=take_baseline(host, [each.node for each in result.affected]),
-        nodes=[Progress(node=each.node, unmovable=result.shutdowns(each)) for each in result.affected],
+        nodes=result.progress(),
     )
     control.pause(run, "it is being started")  # until every agent would survive a reboot
     store.begin_run(host.cfs, run)
@@ -90,6 +90,8 @@ def install_here(host: Host, silence_limit: float, allow_remove: Sequence[str] =
     store.require_idle(host.cfs)
     installer = Installer(host)
     changes = installer.changes()
+    if changes.omission:
+        host.out.warning(changes.omission)
     if changes.is_empty:
         host.out.line("There is nothing to install.")
         return

@@ -127,6 +127,7 @@ class Turn:
         changes, pending = node.changes(run), node.reboot_reason()
         if changes.is_empty and expected_reboot(run.options, changes, pending) is None:
             self._note("nothing to do")
+            self._note(changes.omission)
             return Step.DONE
         self._await(
             lambda: [
@@ -141,6 +142,7 @@ class Turn:
         return Step.DOWNLOAD
 
     def _download(self) -> Step:
+        self._await(self._node.lock_holders, self._limit)
         self._node.download(self._run)
         self._accepted_changes()
         return Step.DRAIN
@@ -153,7 +155,9 @@ class Turn:
     def _install(self) -> Step | None:
         node, attempt = self._node, self._progress.attempt
         if not (attempt and node.install_exists(attempt)):
+            self._await(node.lock_holders, self._limit)
             changes = self._accepted_changes()
+            self._note(changes.omission)
             if changes.is_empty:
                 return Step.REBOOT
             if changes.drain_reason:  # a refresh of the lists may have added it
@@ -369,7 +373,7 @@ class Turn:
             _require_same_turn(run, self._first)
             if run.request == Request.ABORT and not was_aborting:
                 raise _Interrupt  # the next process carries it out
-            advice = "pvecm upgrade abort" if was_aborting else control.RESUME
+            advice = "pvecm upgrade abort  # once that is fixed" if was_aborting else control.RESUME
             if step in _SKIPPABLE and not was_aborting:
                 advice += f"  # or, to accept this: pvecm upgrade skip {node.name}"
             control.pause(run, f"{node.name}, step '{step}': {error}", advice)

@@ -65,6 +65,9 @@ class Node(Cluster, Protocol):
 
     def install_blockers(self, run: Run, changes: Changes) -> list[str]: ...
 
+    def lock_holders(self) -> list[str]:
+        """Return the programs that hold dpkg's lock."""
+
     def download(self, run: Run) -> None: ...
 
     def install_exists(self, attempt: str) -> bool:

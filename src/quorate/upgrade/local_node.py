@@ -20,6 +20,7 @@ from quorate.guests.core.local import managed_guests
 from quorate.guests.qemu.run.runtime import outdated_machines
 from quorate.node import boot
 from quorate.node.apt.changes import Changes
+from quorate.node.apt.dpkg import lock_holders
 from quorate.node.apt.installer import Installer
 from quorate.node.apt.job import AptJob, is_apt_running
 from quorate.node.apt.parsers import parse_kept_files
@@ -106,6 +107,9 @@ class LocalNode:
     def install_blockers(self, run: Run, changes: Changes) -> list[str]:
         return self._installer(run).blockers(changes)
 
+    def lock_holders(self) -> list[str]:
+        return lock_holders(self._host.settings)
+
     def download(self, run: Run) -> None:
         self._installer(run).download(60.0 * run.options.minutes)
 
@@ -119,7 +123,9 @@ class LocalNode:
         return is_apt_running(self._host)
 
     def await_install(self, run: Run, attempt: str) -> None:
-        AptJob(self._host, attempt).follow(60.0 * run.options.minutes)
+        # Only a resume grants a hanging script more time
+        is_giving_up = bool(run.request or (run.current and run.current.is_skipped))
+        AptJob(self._host, attempt).follow(60.0 * run.options.minutes, since_output=is_giving_up)
 
     def verify_install(self, run: Run, attempt: str) -> None:
         self._installer(run).verify(AptJob(self._host, attempt))

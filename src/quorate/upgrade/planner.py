@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.base.errors import ClusterError
-from quorate.config.maintenance.upgrade import Options
+from quorate.config.maintenance.upgrade import Options, Progress, Step
 from quorate.drain.facts import ClusterFacts
 from quorate.drain.planner import Move
 from quorate.drain.workflow import DrainOptions, DrainPlan
@@ -42,6 +42,8 @@ class NodePlan:
     moves: Sequence[Move] = ()
     blockers: Sequence[str] = ()
     warnings: Sequence[str] = ()
+    omissions: Sequence[str] = ()
+    """What stays outdated."""
     has_guards: bool = True
 
 
@@ -63,6 +65,16 @@ class Plan:
     def shutdowns(self, node: NodePlan) -> list[int]:
         may = self.options.unmovable == "shutdown"
         return [move.guest.vmid for move in node.moves if move.target is None and may]
+
+    def progress(self) -> list[Progress]:
+        """Return the nodes of a new run. One that is left out is listed only if it stays outdated."""
+        return [
+            Progress(node=each.node, unmovable=self.shutdowns(each))
+            if each.left_out is None
+            else Progress(node=each.node, step=Step.SKIPPED, notes=[*each.omissions])
+            for each in self.nodes
+            if each.left_out is None or each.omissions
+        ]
 
     def lines(self) -> list[str]:
         lines = []
@@ -86,6 +98,9 @@ class Plan:
         return {"blockers": self.blockers, "nodes": nodes}
 
     def _summary(self, each: NodePlan) -> str:
+        return ". WARNING: ".join([self._work(each), *each.omissions])
+
+    def _work(self, each: NodePlan) -> str:
         if each.left_out is not None:
             return f"left out, because {each.left_out}"
         count = len(each.changes.names) + len(each.changes.removals)
@@ -146,9 +161,11 @@ def plan_nodes(
             continue
         changes, pending = survey.changes, survey.pending_reboot or None
         reboot, drain = expected_reboot(options, changes, pending), drain_reason(options, changes, pending)
+        omissions = [*filter(None, [changes.omission])]
         if changes.is_empty and reboot is None:
             reason = "its updates are unknown" if survey.blockers else "it is up to date"
-            plans.append(NodePlan(node=node, left_out=reason, blockers=survey.blockers))
+            reason = "it has nothing to install" if omissions else reason
+            plans.append(NodePlan(node=node, left_out=reason, omissions=omissions, blockers=survey.blockers))
             continue
         moves: Sequence[Move] = ()
         blockers = [*survey.blockers, *(stop_objections(node) if may_leave_cluster(options, changes) else ())]
@@ -172,6 +189,7 @@ def plan_nodes(
                 moves=moves,
                 blockers=blockers,
                 warnings=facts.exposed(node, moves) if drain or options.reboot != "never" else (),
+                omissions=omissions,
                 has_guards=survey.has_guards,
             )
         )

@@ -5,25 +5,21 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-import struct
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from quorate.base.errors import ClusterError
+from quorate.node.apt.dpkg import FRONTEND_LOCK, lock_holders
 from quorate.node.apt.installer import QUERY_SECONDS
 from quorate.node.host import Host
 
-FRONTEND_LOCK: Final = "/var/lib/dpkg/lock-frontend"
-DATABASE_LOCK: Final = "/var/lib/dpkg/lock"
-"""The only one that is held by a dpkg whose APT was killed."""
-_FLOCK: Final = struct.Struct("hhqqi4x")
 _LOGIND: Final = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
 
 
 def reboot_blockers(host: Host) -> list[str]:
     """Describe the holders of dpkg's locks and of blocking inhibitors. Raises QuorateError and OSError."""
-    return [*dict.fromkeys(_lock_holders(host)), *_inhibitors(host)]
+    return [*lock_holders(host.settings), *_inhibitors(host)]
 
 
 def require_configured_packages(host: Host) -> None:
@@ -48,22 +44,6 @@ def safe_to_reboot(host: Host) -> Iterator[None]:
             raise ClusterError("cannot reboot: another program has just taken dpkg's lock") from err
         require_configured_packages(host)
         yield
-
-
-def _lock_holders(host: Host) -> Iterator[str]:
-    """Only queries the locks: taking one could make an APT fail that starts at that moment."""
-    query = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
-    for path in (FRONTEND_LOCK, DATABASE_LOCK):
-        try:
-            with host.settings.at(path).open("rb") as lock:
-                kind, *_, pid = _FLOCK.unpack(fcntl.fcntl(lock, fcntl.F_GETLK, query))
-        except FileNotFoundError:
-            continue
-        if kind != fcntl.F_UNLCK:
-            name = "a process"
-            with suppress(OSError):
-                name = host.settings.at(f"/proc/{pid}/comm").read_text(errors="replace").strip()
-            yield f"{name} (PID {pid}) holds dpkg's lock"
 
 
 def _inhibitors(host: Host) -> list[str]:

@@ -33,6 +33,7 @@ class Survey:
     upgrades: list[list[Any]] = field(default_factory=list)
     removals: list[str] = field(default_factory=list)
     unconfigured: list[str] = field(default_factory=list)
+    kept_back: list[str] = field(default_factory=list)
     pending_reboot: str = ""
     running: list[int] = field(default_factory=list)
     refusals: dict[str, str] = field(default_factory=dict)
@@ -44,7 +45,9 @@ class Survey:
 
     @property
     def changes(self) -> Changes:
-        return Changes([Upgrade(*entry[:3]) for entry in self.upgrades], self.removals, self.unconfigured)
+        return Changes(
+            [Upgrade(*entry[:3]) for entry in self.upgrades], self.removals, self.unconfigured, self.kept_back
+        )
 
     def refusal(self, guest: Resident, target: str) -> str | None:
         return self.refusals.get(f"{guest.vmid} {target}")
@@ -62,6 +65,7 @@ def survey_node(host: Host, packages: Sequence[str]) -> bytes:
         upgrades=[list(each) for each in changes.upgrades],
         removals=list(changes.removals),
         unconfigured=list(changes.unconfigured),
+        kept_back=list(changes.kept_back),
         pending_reboot=reboot_reason(host.settings) or "",
         running=sorted(running_guests(host)),
         refusals={f"{vmid} {target}": cause for (vmid, target), cause in refusals.items()},

@@ -71,7 +71,7 @@ def test_plan_refuses_a_dead_mirror_a_removal_and_a_new_release(lab):
     assert "No update has been started" in sh(n1, "pvecm upgrade status")
 
 
-def test_failing_script_full_disk_dead_mirror_and_held_lock_pause_with_their_cause(lab):
+def test_failing_script_full_disk_dead_mirror_and_held_lock_are_named(lab):
     n1, n2, n3 = lab.nodes
     version = lab.updates.release(f"{HOLD}; test ! -e /run/fail")
     sh(n1, f"touch /run/fail; echo mine > /etc/{PACKAGE}.conf")
@@ -97,10 +97,11 @@ def test_failing_script_full_disk_dead_mirror_and_held_lock_pause_with_their_cau
     paused("n2", "download", "Failed to fetch")
     sh(n2, f'umount /mnt/updates; systemd-run --unit holder /opt/quorate/.venv/bin/python -c "{LOCK}"')
     sh(n2, "apt-get update; pvecm upgrade resume")
-    run = wait_run(lab.nodes, "paused", n3="pending")
-    assert "Unable to acquire the dpkg frontend lock" in run["cause"]
+    wait_for(
+        lambda: "holds dpkg's lock" in str(read_run(n2)), timeout=300, period=3, what="the lock's holder"
+    )
     assert versions([n2, n3]) == ["1", "1"]
-    output = sh(n2, "systemctl stop holder; pvecm upgrade resume --wait; pvecm upgrade status")
+    output = sh(n2, "systemctl stop holder; pvecm upgrade status --wait; pvecm upgrade status")
     assert versions(lab.nodes) == [version] * 3
     assert f"n1: kept the changed configuration files /etc/{PACKAGE}.conf" in output
     assert sh(n1, f"cat /etc/{PACKAGE}.conf") == "mine\n"

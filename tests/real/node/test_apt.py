@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import codecs
+import fcntl
+import os
+import struct
 import subprocess
 
 import pytest
 
 from quorate.api.operations.nodes import apt
 from quorate.base.settings import Settings
+from quorate.doctor.checks.updates import check_restarts, check_security_updates
+from quorate.node.apt.installer import Installer
+from quorate.node.host import Host
 from quorate.schema import ApiError
 from tests.support.apt_repository import publish, stanza
 from tests.unit.api.cluster_world import Api
@@ -75,6 +81,37 @@ def test_refresh_fails_if_one_repository_does(api, capfd):
     with pytest.raises(ApiError, match=r"apt-get update .* exit code 100"):
         api("POST", f"{APT}/update", quiet="1")
     assert "/gone" in capfd.readouterr().err
+
+
+def test_kept_back_packages_count_as_security_updates_only_from_such_a_suite(api):
+    root, host = api.settings.root, Host(settings=api.settings, node="n1")
+    suite = root / "other/dists/stable-security/main/binary-all"
+    suite.mkdir(parents=True)
+    (suite / "Packages").write_text(
+        stanza("kernel", "2", Filename="./a.deb", Size=1)
+        + stanza("ssl", "2", Filename="./b.deb", Size=1, Depends="missing")
+        + stanza("corosync", "3.1", Filename="./c.deb", Size=1)
+    )
+    source = f"deb [trusted=yes arch=all] copy:{root}/other stable-security main\n"
+    (root / "etc/apt/sources.list.d/security.list").write_text(source)
+    with (root / "var/lib/dpkg/status").open("a") as status:
+        status.write(stanza("kernel", "1", Status="hold ok installed"))
+        status.write(stanza("ssl", "1", Status="install ok installed"))
+    api("POST", f"{APT}/update")
+    assert [each.evidence for each in check_security_updates(host)] == ["n1: APT keeps back kernel, ssl"]
+    assert Installer(host).changes().kept_back == ["corosync", "kernel", "ssl"]
+
+
+def test_unfinished_package_is_reported_unless_dpkg_makes_progress(api):
+    host, database = Host(settings=api.settings, node="n1"), api.settings.at("/var/lib/dpkg")
+    (database / "updates").mkdir()
+    assert [each.evidence for each in check_restarts(host)] == ["n1: fuse3"]
+    with (database / "lock").open("w") as lock:  # unlike a plain lock, its own process sees this kind
+        fcntl.fcntl(lock, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", fcntl.F_WRLCK, 0, 0, 0, 0))
+        assert check_restarts(host) == []
+        for name in ("status", "updates"):
+            os.utime(database / name, (0, 0))
+        assert "holds dpkg's lock" in check_restarts(host)[0].evidence
 
 
 def test_each_update_is_notified_once(api, monkeypatch):

@@ -91,6 +91,20 @@ def test_plan_blocks_unaccepted_removals_also_on_an_older_node_and_warns_of_that
     assert [line[:2] for line in plan.lines() if "WARNING" in line] == ["n2"]
 
 
+def test_node_with_only_kept_back_packages_is_not_up_to_date_in_the_plan_or_the_run():
+    surveys = {"n1": Survey(kept_back=["linux-image-amd64"]), "n2": Survey()}
+    plan = Plan(Options(), plan_nodes(None, surveys, Options(), lambda _: []))
+    assert ["up to date" in line for line in plan.lines()] == [False, True]
+    (listed,) = plan.progress()
+    assert listed.is_finished
+    assert all("APT keeps back linux-image-amd64" in text for text in (plan.lines()[0], listed.notes[0]))
+
+
+def test_errors_include_the_cause_that_debian_13_gives_for_a_bad_signature():
+    cause = "W: OpenPGP signature verification failed: copy:/r ./ InRelease: because: Expired on 2026-01-29"
+    assert parse_errors(f"W: Target is configured twice\n{cause}\nE: unsigned\n") == [cause, "E: unsigned"]
+
+
 def test_log_gives_the_errors_and_kept_files():
     assert parse_kept_files(LOG) == ["/etc/ssh/sshd config"]
     assert parse_errors(LOG)[0].startswith(

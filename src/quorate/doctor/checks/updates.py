@@ -9,11 +9,14 @@ from quorate.config.maintenance.upgrade import State
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.qemu.run.runtime import outdated_machines
 from quorate.ha.preview import list_names
-from quorate.node.apt.parsers import parse_security_updates
+from quorate.node.apt import dpkg
+from quorate.node.apt.parsers import parse_kept_back, parse_security_candidates, parse_security_updates
 from quorate.node.boot import reboot_reason
 from quorate.node.host import Host
 
 APT_SECONDS: Final = 35.0
+STALL_SECONDS: Final = 3600
+"""For one package's script, which may compile kernel modules."""
 START_SECONDS: Final = 120
 """A run begins in the paused state, until all agents have started."""
 
@@ -23,14 +26,21 @@ def check_security_updates(host: Host) -> list[Trouble]:
     if not any(host.settings.at("/var/lib/apt/lists").glob("*security*_Packages*")):
         return []  # APT needs a second or two
     argv = ["apt-get", "--simulate", "--fix-broken", "dist-upgrade"]
-    names = parse_security_updates(host.run(argv, timeout=APT_SECONDS).stdout)
-    evidence = f"{host.node}: {list_names(names)}"
-    return [Trouble(Kind.SECURITY_UPDATES, evidence, ("pvecm upgrade plan",))] if names else []
+    simulation = host.run(argv, timeout=APT_SECONDS).stdout
+    names, commands = parse_security_updates(simulation), ["pvecm upgrade plan"]
+    parts = [list_names(names)] if names else []
+    if kept := parse_kept_back(simulation):
+        kept = parse_security_candidates(host.run(["apt-cache", "policy", *kept], timeout=APT_SECONDS).stdout)
+    if kept:
+        parts.append(f"APT keeps back {list_names(kept)}")
+        commands += ["apt-mark showhold", f"apt-get --simulate install {kept[0]}  # shows what it lacks"]
+    evidence = f"{host.node}: {'; '.join(parts)}"
+    return [Trouble(Kind.SECURITY_UPDATES, evidence, tuple(commands))] if parts else []
 
 
 def check_restarts(host: Host) -> list[Trouble]:
-    """Report installed updates that are not in effect. Raises OSError."""
-    troubles = []
+    """Report installed updates that are not complete, or not in effect. Raises CommandError and OSError."""
+    troubles = _unfinished_packages(host)
     if (reason := reboot_reason(host.settings)) is not None:
         command = f"pvecm upgrade plan --nodes {host.node}"
         troubles.append(Trouble(Kind.REBOOT_NEEDED, f"{host.node}: {reason}", (command,)))
@@ -63,3 +73,16 @@ def check_planned_work(host: Host) -> list[Trouble]:
         commands = ("pvecm upgrade status", "pvecm upgrade resume")
         troubles.append(Trouble(Kind.UPGRADE_PAUSED, evidence, commands, CLUSTER))
     return troubles
+
+
+def _unfinished_packages(host: Host) -> list[Trouble]:
+    """An installation that makes progress is no problem. It may begin or end during the query."""
+    holders = dpkg.lock_holders(host.settings)
+    if not (names := dpkg.unfinished_packages(host)):
+        return []
+    holders = holders or dpkg.lock_holders(host.settings)
+    if holders and host.clock.now() - dpkg.last_change(host.settings) < STALL_SECONDS:
+        return []
+    evidence = "; ".join([f"{host.node}: {list_names(names)}", *holders])
+    commands = ("dpkg --audit", f"pvecm upgrade start --nodes {host.node}  # or: dpkg --configure -a")
+    return [Trouble(Kind.PACKAGES_UNFINISHED, evidence, commands)]

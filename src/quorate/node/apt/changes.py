@@ -7,8 +7,16 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from quorate.base.dataclass import dataclass
-from quorate.node.apt.parsers import Upgrade, parse_removals, parse_simulation, parse_unconfigured
+from quorate.node.apt.parsers import (
+    Upgrade,
+    parse_kept_back,
+    parse_removals,
+    parse_simulation,
+    parse_unconfigured,
+)
 
+MAX_NAMES: Final = 30
+"""Of kept-back packages in a sentence, which the plan and the run store for each node."""
 _ESSENTIAL: Final = re.compile(r"quorate|corosync(-qdevice)?|qemu-system-x86|qemu-utils|lxc|ceph-(mon|osd)")
 _NEEDS_REBOOT: Final = re.compile(r"linux-image-.*|(intel|amd64)-microcode|dbus(-daemon|-broker)?")
 _NEEDS_EMPTY_NODE: Final = re.compile(r"corosync|qemu-system-(x86|common)")
@@ -19,10 +27,16 @@ class Changes:
     upgrades: Sequence[Upgrade] = ()
     removals: Sequence[str] = ()
     unconfigured: Sequence[str] = ()
+    kept_back: Sequence[str] = ()
 
     @classmethod
     def parse(cls, simulation: str) -> Changes:
-        return cls(parse_simulation(simulation), parse_removals(simulation), parse_unconfigured(simulation))
+        return cls(
+            parse_simulation(simulation),
+            parse_removals(simulation),
+            parse_unconfigured(simulation),
+            parse_kept_back(simulation),
+        )
 
     @property
     def names(self) -> list[str]:
@@ -46,6 +60,15 @@ class Changes:
     @property
     def restarts_corosync(self) -> bool:
         return "corosync" in self.names
+
+    @property
+    def omission(self) -> str:
+        """A sentence about the updates that are not installed, if any."""
+        if not self.kept_back:
+            return ""
+        more = len(self.kept_back[MAX_NAMES:])
+        names = ", ".join(self.kept_back[:MAX_NAMES]) + f" and {more} more" * bool(more)
+        return f"APT keeps back {names} (on hold, or a dependency is not available)"
 
     def removal_blockers(self, allowed: Collection[str], remedy: str = "pass") -> list[str]:
         """Return a blocker for the removals that are not ``allowed``, apart from those in `refusals`."""

@@ -5,12 +5,14 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.node.apt.changes import Changes
+from quorate.node.apt.dpkg import is_interrupted, unfinished_packages
 from quorate.node.apt.job import AptJob
 from quorate.node.apt.packages import required_space
 from quorate.node.apt.parsers import parse_errors, parse_kept_files
@@ -46,10 +48,13 @@ class Installer:
     def changes(self) -> Changes:
         """Return what an installation would do, according to the last refresh."""
         try:
-            return Changes.parse(self._host.run(self._apt("--simulate"), timeout=QUERY_SECONDS).stdout)
+            changes = Changes.parse(self._host.run(self._apt("--simulate"), timeout=QUERY_SECONDS).stdout)
         except CommandError as err:
             reason = "; ".join(parse_errors(err.stderr)) or err.reason
             raise ClusterError(f"APT cannot plan the update: {reason}") from err
+        # APT does not read the journal of an interrupted dpkg
+        unlisted = {*unfinished_packages(self._host)} - {*changes.names, *changes.removals}
+        return replace(changes, unconfigured=sorted({*changes.unconfigured, *unlisted}))
 
     def blockers(self, changes: Changes) -> list[str]:
         """Return why the changes must not be installed now."""
@@ -71,9 +76,11 @@ class Installer:
 
     def download(self, silence_limit: float) -> None:
         """A mirror drops versions that have been replaced, so a failure is retried with new lists."""
-        if self._run_job(self._apt("--download-only"), silence_limit) is not None:
+        # APT refuses its lock after an interruption. The repair runs scripts, so it must follow the drain.
+        argv = self._apt("--download-only", *["-oDebug::NoLocking=1"] * is_interrupted(self._host.settings))
+        if self._run_job(argv, silence_limit) is not None:
             self.refresh(silence_limit)
-            if failure := self._run_job(self._apt("--download-only"), silence_limit):
+            if failure := self._run_job(argv, silence_limit):
                 raise ClusterError(f"unable to download the packages: {failure}")
 
     def start(self, job: AptJob, allow_remove: Collection[str] = ()) -> None:
@@ -104,6 +111,8 @@ class Installer:
     def _apt(self, *options: str) -> list[str]:
         settings = [f"DPkg::Lock::Timeout={LOCK_SECONDS}", "DPkg::Use-Pty=0"]
         settings += [f"DPkg::Options::={option}" for option in _KEEP_FILES]
+        if self._files:  # as in the installation guide: quorate's recommendations include desktop libraries
+            settings.append("APT::Install-Recommends=0")
         words = ["apt-get", "-q", "--yes", "--fix-broken", *options, *(f"-o{each}" for each in settings)]
         return [*words, "dist-upgrade", *map(str, self._pending_files())]
 

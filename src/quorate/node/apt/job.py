@@ -13,6 +13,7 @@ from quorate.base.durable import write_file
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.process.units import in_unit
+from quorate.node.apt.dpkg import lock_holders
 from quorate.node.apt.parsers import parse_errors
 from quorate.node.host import Host
 
@@ -33,7 +34,17 @@ _ENVIRONMENT: Final = (
 
 
 def is_apt_running(host: Host) -> bool:
-    """Return whether any job runs. Raises CommandError."""
+    """Return whether any job runs. Raises CommandError and OSError.
+
+    Stopping the unit ends only its shell, so a job without a result lasts as long as dpkg is locked.
+    """
+    if _is_unit_active(host):
+        return True
+    logs = host.settings.at(DIRECTORY).glob("*/log")
+    return any(not log.with_name("status").exists() for log in logs) and bool(lock_holders(host.settings))
+
+
+def _is_unit_active(host: Host) -> bool:
     argv = ["systemctl", "show", "--property=ActiveState", "--value", UNIT]
     deadline = host.clock.monotonic() + SYSTEMD_SECONDS
     while True:
@@ -58,7 +69,7 @@ class AptJob:
     def start(self, commands: Sequence[Sequence[str]]) -> None:
         """Run the commands one after the other. The last one decides the result."""
         if is_apt_running(self._host):
-            raise ClusterError(f"APT is already running: see 'systemctl status {UNIT}'")
+            raise ClusterError(f"APT is already running: {self._activity()}")
         shutil.rmtree(self._directory.parent, ignore_errors=True)
         self._directory.parent.mkdir(mode=0o700, exist_ok=True)
         self._directory.mkdir()
@@ -76,10 +87,18 @@ class AptJob:
         )
         self._host.run(in_unit(["/bin/sh", "script"], *options))
 
-    def follow(self, silence_limit: float) -> None:
-        """Copy the output until the job ends. After that many silent seconds, raise and leave it running."""
+    def follow(self, silence_limit: float, *, since_output: bool = False) -> None:
+        """Copy the output until the job ends. After that many silent seconds, raise and leave it running.
+
+        ``since_output``: raise at once if it has already been silent for that long.
+        """
         clock, offset = self._host.clock, 0
         heard = asked = clock.monotonic()
+        if since_output:
+            with suppress(FileNotFoundError):
+                log = self._path("log").stat()
+                if clock.now() - log.st_mtime > silence_limit:
+                    heard, offset = heard - silence_limit, log.st_size
         while True:
             now, has_ended = clock.monotonic(), self._path("status").exists()
             if now - asked >= UNIT_POLL_SECONDS or has_ended:  # the next job needs the unit's name
@@ -92,8 +111,8 @@ class AptJob:
                 return
             if now - heard > silence_limit:
                 raise ClusterError(
-                    f"APT has printed nothing for {silence_limit / 60:g} min, and is still running: see"
-                    f" 'systemctl status {UNIT}'"
+                    f"APT has printed nothing for {silence_limit / 60:g} min, and is still running:"
+                    f" {self._activity()}. If a script hangs, kill it: its package then stays unconfigured"
                 )
             clock.sleep(POLL_SECONDS)
 
@@ -105,10 +124,14 @@ class AptJob:
             return "APT was killed"
         if status == "0":
             return None
-        return "; ".join(parse_errors(self.log())[:MAX_ERRORS]) or f"APT exited with status {status}"
+        causes = [*parse_errors(self.log())[:MAX_ERRORS], *lock_holders(self._host.settings)]
+        return "; ".join(causes) or f"APT exited with status {status}"
 
     def log(self) -> str:
         return self._read(0).decode(errors="replace")
+
+    def _activity(self) -> str:
+        return "; ".join(lock_holders(self._host.settings)) or f"see 'systemctl status {UNIT}'"
 
     def _read(self, offset: int) -> bytes:
         with suppress(FileNotFoundError), self._path("log").open("rb") as file:

@@ -13,8 +13,13 @@ _INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILIN
 _REMOVE: Final = re.compile(r"^(?:Remv|Purg) ([^\s:]+)", re.MULTILINE)
 _CONFIGURE: Final = re.compile(r"^Conf (\S+) ", re.MULTILINE)
 _SECURITY: Final = re.compile(r"^Inst (\S+) [^(\n]*\([^)\n]*(?i:-security)", re.MULTILINE)
+_KEPT_BACK: Final = re.compile(r"^The following packages have been kept back:((?:\n .*)+)", re.MULTILINE)
 _KEPT_FILE: Final = re.compile(r"^Configuration file '(.+?)'\r?$", re.MULTILINE)
-_ERROR: Final = re.compile(r"^(?:E: |dpkg(?:-deb)?: (?:error|unrecoverable)).*(?:\n .*)?", re.MULTILINE)
+_ERROR: Final = re.compile(
+    r"^(?:E: |W: .*(?:GPG error|signature verification)|dpkg(?:-deb)?: (?:error|unrecoverable))"
+    r".*(?:\n .*)?",
+    re.MULTILINE,
+)
 _INDEX: Final = re.compile(r"^ *-?\d+ (.+)\n +release (?:.*,)?o=([^,\n]*)", re.MULTILINE)
 
 
@@ -81,13 +86,28 @@ def parse_security_updates(text: str) -> list[str]:
     return sorted(set(_SECURITY.findall(text)))
 
 
+def parse_kept_back(text: str) -> list[str]:
+    """Return the packages whose update it would leave out: they are on hold, or lack a dependency."""
+    return sorted(" ".join(_KEPT_BACK.findall(text)).split())
+
+
+def parse_security_candidates(policy: str) -> list[str]:
+    """Return the packages for which ``apt-cache policy`` lists a newer version in a security suite."""
+    return [
+        name
+        for name, table in re.findall(r"^(\S+):((?:\n .*)+)", policy, re.MULTILINE)
+        # Newest first, and the installed version has the stars
+        if re.search(r"-security\b.* Packages$", table.partition("\n *** ")[0], re.MULTILINE)
+    ]
+
+
 def parse_kept_files(log: str) -> list[str]:
     """Return the changed configuration files for which dpkg had a new version."""
     return sorted(set(_KEPT_FILE.findall(log)))
 
 
 def parse_errors(log: str) -> list[str]:
-    """Return the error messages of APT and dpkg, each on one line."""
+    """Return the error messages of APT and dpkg, each on one line. A bad key's is only a warning."""
     return list(dict.fromkeys(" ".join(message.split()) for message in _ERROR.findall(log)))
 
 
