@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.config.maintenance.upgrade import State, Step
 from quorate.upgrade import control, engine
 from tests.simulation.upgrade_world import NAMES, World
@@ -90,8 +91,42 @@ def test_new_health_error_pauses_the_run_before_the_next_node():
     world.play(look)
     ((cause, advice, untouched),) = seen
     assert cause == "n1, step 'gate': after 3 min: a pool is degraded"
-    assert "pvecm upgrade skip n1" in advice
+    assert "pvecm upgrade accept" in advice
     assert untouched
+
+
+def test_each_accepted_fault_leaves_the_remaining_checks_in_force():
+    world, causes = World(), []
+    node = world.nodes["n1"]
+    node.faults = lambda: ["a unit has failed"] * node.reboots
+    node.unused_kernel = lambda: "6.1.0-99"
+    node.undrain = lambda *_, **__: world.error(node)
+    world.errors["NEW 1"] = "a pool is degraded"
+
+    def accept(run):
+        causes.append(run.cause)
+        assert world.nodes["n2"].package
+        if "degraded" in run.cause:
+            world.errors["NEW 2"] = "an error from during the pause"
+        control.accept(run)
+
+    assert [each.step for each in world.play(accept).nodes] == [Step.DONE] * 3
+    expected = ("a unit", "kernel 6.1.0-99", "'restore': it failed", "degraded", "during the pause")
+    assert all(text in cause for text, cause in zip(expected, causes, strict=True))
+    assert (node.reboots, world.drains) == (1, {})
+
+
+@pytest.mark.parametrize("fault", [("has_bad_script", True), ("errors", lambda: {"reports": "n1 is silent"})])
+def test_failed_installation_or_unknown_health_cannot_be_accepted(fault):
+    world = World()
+    setattr(world.nodes["n1"], *fault)
+
+    def try_to_accept(run):
+        with pytest.raises(ClusterError, match="can be accepted"):
+            control.accept(run)
+        control.request_abort(run)
+
+    assert world.play(try_to_accept).state == State.ABORTED
 
 
 def test_kernel_that_does_not_run_pauses_without_another_reboot():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from pathlib import Path
@@ -11,6 +12,8 @@ from quorate.base.settings import Settings
 from quorate.node.host import Host
 
 REBOOT_REQUIRED: Final = "/run/reboot-required"
+KERNEL_PIN: Final = "/etc/kernel/quorate-pin"
+"""Names the release that the administrator has set the boot loader to, instead of the newest."""
 _FLAVOUR: Final = re.compile(r"(-[a-z][a-z0-9]*)+$")
 
 
@@ -25,11 +28,13 @@ def system_state(host: Host) -> str:
 
 def reboot_reason(settings: Settings, running: str | None = None) -> str | None:
     """Return why the node needs a reboot. Debian's kernel packages do not create `REBOOT_REQUIRED`."""
-    if (kernel := newer_kernel(settings, running)) is not None:
-        return f"kernel {kernel} is installed, but {running or os.uname().release} runs"
+    pinned = _pinned_kernel(settings)
+    if (kernel := unused_kernel(settings, running)) is not None:
+        state = "pinned" if pinned else "installed"
+        return f"kernel {kernel} is {state}, but {running or os.uname().release} runs"
     lists = settings.at("/var/lib/dpkg/info")
     changed = [
-        *((f"kernel {_release(path)}", path) for path in _kernels(settings)[-1:]),
+        *((f"kernel {_release(path)}", path) for path in ([pinned] if pinned else _kernels(settings)[-1:])),
         *((name, lists / f"{name}.list") for name in ("intel-microcode", "amd64-microcode")),
     ]
     for name, path in changed:
@@ -42,10 +47,36 @@ def reboot_reason(settings: Settings, running: str | None = None) -> str | None:
     return f"{', '.join(names) or 'a package'} asks for it"
 
 
+def unused_kernel(settings: Settings, running: str | None = None) -> str | None:
+    """Return the kernel that should run but does not: the pinned one, or else a newer one."""
+    if (pinned := _pinned_kernel(settings)) is None:
+        return newer_kernel(settings, running)
+    return None if _release(pinned) == (running or os.uname().release) else _release(pinned)
+
+
+def pin_warning(settings: Settings) -> str:
+    """Describe a pin that is invalid or keeps a newer kernel from running, if there is one."""
+    if (pinned := _pinned_kernel(settings)) is None:
+        problem = f"{KERNEL_PIN} is ignored: expected one kernel in /boot, as 'uname -r' names it"
+        return problem if settings.at(KERNEL_PIN).exists() else ""
+    newer = newer_kernel(settings, _release(pinned))
+    return f"{KERNEL_PIN} pins kernel {_release(pinned)}, so {newer} is not used" if newer else ""
+
+
 def newer_kernel(settings: Settings, running: str | None = None) -> str | None:
     """Return the newest kernel in /boot, if it is newer than the running one."""
     newest = [_release(path) for path in _kernels(settings)[-1:]]
     return newest[0] if newest and _version(newest[0]) > _version(running or os.uname().release) else None
+
+
+def _pinned_kernel(settings: Settings) -> Path | None:
+    try:
+        content = settings.at(KERNEL_PIN).read_bytes()
+    except FileNotFoundError:
+        return None
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    releases = re.sub(r"#.*", "", content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")).split()
+    return next((path for path in _kernels(settings) if releases == [_release(path)]), None)
 
 
 def _kernels(settings: Settings) -> list[Path]:

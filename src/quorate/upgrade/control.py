@@ -31,6 +31,24 @@ def resume(run: Run) -> None:
     _continue(run)
 
 
+def accept(run: Run) -> None:
+    """Continue despite the causes of the pause. All other checks still apply."""
+    _require_active(run)
+    progress = run.current
+    if progress is None or not can_accept(run):
+        raise ClusterError(
+            "the update has not paused for a fault that can be accepted: see 'pvecm upgrade status'"
+        )
+    # The gates of the following nodes would find the same errors
+    (run.baseline if progress.step == Step.GATE else progress.faults).extend(progress.acceptable)
+    progress.note(f"accepted: {run.cause}")
+    resume(run)
+
+
+def can_accept(run: Run) -> bool:
+    return run.state == State.PAUSED and run.current is not None and bool(run.current.acceptable)
+
+
 def skip(run: Run, node: str, online: Collection[str], now: int) -> None:
     """Leave a node out. One that was begun must itself restore its flags and guests first."""
     _require_active(run)
@@ -56,7 +74,11 @@ def request_abort(run: Run) -> None:
     _continue(run)
 
 
-def pause(run: Run, cause: str, advice: str = RESUME) -> None:
+def pause(run: Run, cause: str, advice: str = RESUME, acceptable: Collection[str] = ()) -> None:
+    if run.current is not None:
+        run.current.acceptable = sorted(acceptable)
+    if acceptable:
+        advice += "  # or, to continue despite this: pvecm upgrade accept"
     run.state, run.request = State.PAUSED, ""
     run.cause, run.advice = " ".join(cause.split())[:MAX_CAUSE], advice
 

@@ -6,7 +6,7 @@ the update of quorate itself, simply begins with the step that the record names.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -14,15 +14,22 @@ from quorate.base.errors import ClusterError, QuorateError
 from quorate.config.maintenance.upgrade import Options, Progress, Request, Run, State, Step
 from quorate.node.apt.changes import Changes
 from quorate.upgrade import control
-from quorate.upgrade.interface import Cluster, Node
+from quorate.upgrade.interface import NO_REPORTS, Cluster, Node
 
 POLL_SECONDS: Final = 1.0
 GRACE_SECONDS: Final = 60.0
 """For a failed check to pass: votes, Ceph and the nodes' free memory lag behind the last node's return."""
 MAX_ACTIVITY: Final = 500
 _FAILURES: Final = (QuorateError, OSError)
-_SKIPPABLE: Final = (Step.WAIT, Step.RESTORE, Step.GATE)
-"""The steps whose failure an administrator may accept."""
+_GUESTS_AWAY: Final = "not all guests have returned"
+
+
+class _AcceptableError(ClusterError):
+    """A failure that the administrator may accept. ``keys`` identify its causes."""
+
+    def __init__(self, message: str, keys: Collection[str]) -> None:
+        super().__init__(message)
+        self.keys = keys
 
 
 class _Interrupt(BaseException):
@@ -208,21 +215,24 @@ class Turn:
         node, progress = self._node, self._progress
         if progress.boot_id == node.boot_id():  # the reboot was recorded, but has not begun
             return Step.REBOOT
-        self._await(lambda: [fault for fault in node.faults() if fault not in progress.faults], self._limit)
+        self._await_known(lambda: {fault: fault for fault in node.faults()}, progress.faults)
         if progress.boot_id:
             self._note("rebooted")
-            if (kernel := node.unused_kernel()) is not None:
-                raise ClusterError(f"kernel {kernel} does not run after the reboot: check the boot loader")
+            kernel = node.unused_kernel()
+            fault = f"kernel {kernel} does not run after the reboot"
+            if kernel is not None and fault not in progress.faults:
+                remedy = "check the boot loader, or declare a pin with 'uname -r > /etc/kernel/quorate-pin'"
+                raise _AcceptableError(f"{fault}: {remedy}", [fault])
         return Step.RESTORE
 
     def _restore(self) -> Step:
         self._clear_noout()
-        self._note(self._node.undrain(self._run, move_home=True))
+        self._bring_home(may_fail=_GUESTS_AWAY in self._progress.faults)
         return Step.GATE
 
     def _gate(self) -> Step:
-        node, known = self._node, {*self._run.baseline}
-        self._await(lambda: [text for key, text in node.errors().items() if key not in known], self._limit)
+        node = self._node
+        self._await_known(node.errors, {*self._run.baseline})
         if vmids := node.outdated_guests():
             self._note(f"VM {', '.join(map(str, vmids))} still runs an old QEMU")
         return Step.DONE
@@ -233,12 +243,7 @@ class Turn:
             return None
         self._note(f"skipped in the step '{self._progress.step}'")
         self._clear_noout()
-        try:
-            self._note(self._node.undrain(self._run, move_home=True))
-        except _FAILURES as err:
-            self._checkpoint()
-            self._note(str(err))
-            self._note(self._node.abandon_drain(self._run, self._node.name))
+        self._bring_home(may_fail=True)
         return Step.SKIPPED
 
     # -- parts of several steps ---------------------------------------------------------------------------
@@ -262,6 +267,17 @@ class Turn:
         self._commit(lambda progress: setattr(progress, "activity", "moving the guests away"))
         self._note(self._node.drain(self._run))
 
+    def _bring_home(self, *, may_fail: bool) -> None:
+        try:
+            left = self._node.undrain(self._run, move_home=True)
+        except _FAILURES as err:
+            if not may_fail:
+                raise _AcceptableError(str(err), [_GUESTS_AWAY]) from err
+            self._checkpoint()
+            self._note(str(err))
+            left = self._node.abandon_drain(self._run, self._node.name)
+        self._note(left)
+
     def _finish_install(self) -> bool:
         """Wait for an installation that is still running, and return whether there was one."""
         attempt = self._progress.attempt
@@ -274,6 +290,21 @@ class Turn:
         if self._progress.noout:
             self._node.clear_noout(self._progress.noout)
             self._record(lambda progress: progress.noout.clear())
+
+    def _await_known(self, problems: Callable[[], Mapping[str, str]], known: Collection[str]) -> None:
+        """Wait until only problems with ``known`` keys are left. A failed query cannot be accepted."""
+        new: dict[str, str] = {}
+
+        def texts() -> list[str]:
+            new.clear()
+            new.update({key: text for key, text in problems().items() if key not in known})
+            return [*new.values()]
+
+        try:
+            self._await(texts, self._limit)
+        except ClusterError as err:
+            shown = {key for key, text in new.items() if text in str(err)}
+            raise _AcceptableError(str(err), shown - {NO_REPORTS}) from err
 
     def _await(self, problems: Callable[[], Sequence[str]], limit: float) -> None:
         """Wait until there are no problems. A failed query is one."""
@@ -374,9 +405,8 @@ class Turn:
             if run.request == Request.ABORT and not was_aborting:
                 raise _Interrupt  # the next process carries it out
             advice = "pvecm upgrade abort  # once that is fixed" if was_aborting else control.RESUME
-            if step in _SKIPPABLE and not was_aborting:
-                advice += f"  # or, to accept this: pvecm upgrade skip {node.name}"
-            control.pause(run, f"{node.name}, step '{step}': {error}", advice)
+            keys = error.keys if isinstance(error, _AcceptableError) else ()
+            control.pause(run, f"{node.name}, step '{step}': {error}", advice, keys)
 
         node.announce(node.change(pause))
 

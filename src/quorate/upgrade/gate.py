@@ -17,6 +17,7 @@ from quorate.health.refresh import Refresh, refresh
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
 from quorate.protection.node_facts import read_node_facts
+from quorate.upgrade.interface import NO_REPORTS
 
 REFRESH_SECONDS: Final = 60.0
 """Some checks run rarely, so they are repeated on request while their errors hold the run up."""
@@ -70,7 +71,7 @@ class Gate:
             verdict = read_verdict(host.settings)
             reporting = self._request.answered(verdict) & verdict.current.keys()
             if silent := sorted({host.node, *verdict.current} - reporting):
-                return {"reports": f"the health checks of {', '.join(silent)}"}
+                return {NO_REPORTS: f"the health checks of {', '.join(silent)}"}
             self._is_fresh = True
         return known_problems(host) | dict(self._lagging_jobs())
 

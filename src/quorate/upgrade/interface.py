@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from quorate.config.maintenance.upgrade import Run
 from quorate.node.apt.changes import Changes
+
+NO_REPORTS: Final = "reports"
+"""The only key of `Node.errors` while the health checks have not been repeated."""
 
 
 class Cluster(Protocol):
@@ -97,7 +100,7 @@ class Node(Cluster, Protocol):
     def reboot_reason(self) -> str | None: ...
 
     def unused_kernel(self) -> str | None:
-        """Return an installed kernel that is newer than the running one."""
+        """Return the kernel that should run but does not: the pinned one, or else a newer one."""
 
     def osds_without_noout(self) -> list[int]: ...
 

@@ -165,7 +165,7 @@ class LocalNode:
         return boot.reboot_reason(self._host.settings)
 
     def unused_kernel(self) -> str | None:
-        return boot.newer_kernel(self._host.settings)
+        return boot.unused_kernel(self._host.settings)
 
     def osds_without_noout(self) -> list[int]:
         return readiness.osds_without_noout(self._host)

@@ -161,7 +161,7 @@ def plan_nodes(
             continue
         changes, pending = survey.changes, survey.pending_reboot or None
         reboot, drain = expected_reboot(options, changes, pending), drain_reason(options, changes, pending)
-        omissions = [*filter(None, [changes.omission])]
+        omissions = [*filter(None, [changes.omission, survey.pin_warning])]
         if changes.is_empty and reboot is None:
             reason = "its updates are unknown" if survey.blockers else "it is up to date"
             reason = "it has nothing to install" if omissions else reason

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from quorate.config.maintenance.upgrade import Request, Run, State
+from quorate.upgrade.control import can_accept
 
 QUIET_SECONDS: Final = 60
 """A node that has been silent for less is not mentioned."""
@@ -23,6 +24,7 @@ def describe_run(run: Run, silence: float = 0) -> dict[str, Any]:
         "node": current and current.node,
         "cause": run.cause or None,
         "advice": run.advice or None,
+        "acceptable": can_accept(run) or None,
         "silent": int(silence) if run.state == State.RUNNING and silence >= QUIET_SECONDS else None,
         "nodes": [
             {

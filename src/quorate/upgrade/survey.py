@@ -18,7 +18,7 @@ from quorate.node.apt.changes import Changes
 from quorate.node.apt.installer import Installer
 from quorate.node.apt.packages import REFRESH_TIMEOUT
 from quorate.node.apt.parsers import Upgrade
-from quorate.node.boot import reboot_reason
+from quorate.node.boot import pin_warning, reboot_reason
 from quorate.node.host import Host
 from quorate.upgrade import package_files
 from quorate.upgrade.units import START_SECONDS, UNIT, run_script
@@ -35,6 +35,7 @@ class Survey:
     unconfigured: list[str] = field(default_factory=list)
     kept_back: list[str] = field(default_factory=list)
     pending_reboot: str = ""
+    pin_warning: str = ""
     running: list[int] = field(default_factory=list)
     refusals: dict[str, str] = field(default_factory=dict)
     """`DrainPlan.refusals` of the node's own dry run, by "VMID TARGET"."""
@@ -67,6 +68,7 @@ def survey_node(host: Host, packages: Sequence[str]) -> bytes:
         unconfigured=list(changes.unconfigured),
         kept_back=list(changes.kept_back),
         pending_reboot=reboot_reason(host.settings) or "",
+        pin_warning=pin_warning(host.settings),
         running=sorted(running_guests(host)),
         refusals={f"{vmid} {target}": cause for (vmid, target), cause in refusals.items()},
         blockers=[] if changes.is_empty else installer.blockers(changes),

@@ -730,6 +730,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /cluster/upgrade": PLANNED_WORK,
     "POST /cluster/upgrade/pause": PLANNED_WORK,
     "POST /cluster/upgrade/resume": PLANNED_WORK,
+    "POST /cluster/upgrade/accept": PLANNED_WORK,
     "POST /cluster/upgrade/skip": PLANNED_WORK,
     "POST /cluster/upgrade/abort": PLANNED_WORK,
     "GET /nodes/{node}/apt/changelog": NODE_MODIFY,

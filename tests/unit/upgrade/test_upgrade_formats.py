@@ -146,6 +146,22 @@ def test_kernel_or_microcode_from_after_the_boot_needs_a_reboot(root, path):
     assert reboot_reason(Settings(root=root)).endswith("was installed after the boot")
 
 
+@pytest.mark.parametrize(
+    ("pin", "running", "reason"),
+    [
+        ("# for the NIC\r\n6.1.0-9\r\n", "6.1.0-9", None),
+        ("6.1.0-9", "6.1.0-28", "kernel 6.1.0-9 is pinned, but 6.1.0-28 runs"),
+        ("6.1.0-8", "6.1.0-8", "kernel 6.1.0-28 is installed, but 6.1.0-8 runs"),
+    ],
+)
+def test_pinned_kernel_replaces_the_newest_if_it_is_installed(root, pin, running, reason):
+    for release in ("6.1.0-9", "6.1.0-28"):
+        (root / f"boot/vmlinuz-{release}").touch()
+    (root / "etc/kernel").mkdir(parents=True)
+    (root / "etc/kernel/quorate-pin").write_text(pin)
+    assert reboot_reason(Settings(root=root), running) == reason
+
+
 def test_checks_report_security_updates_a_reboot_and_a_replaced_qemu(root):
     host = Host(settings=Settings(root=root), node="n1", run=lambda *_, **__: Result(0, SIMULATION))
     assert updates.check_security_updates(host) == updates.check_restarts(host) == []

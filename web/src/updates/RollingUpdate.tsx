@@ -50,10 +50,17 @@ export default function RollingUpdate({ live }: { live: Live }): ReactElement {
       label: "Abort",
       send: () => change("POST", "/cluster/upgrade/abort", {}),
     });
+  const accept = (): void =>
+    setQuestion({
+      title: "Accept this fault?",
+      text: `The update continues with its remaining steps and checks, despite this: ${run?.cause ?? ""}`,
+      label: "Accept",
+      send: () => change("POST", "/cluster/upgrade/accept", {}),
+    });
   const skip = (node: string): void =>
     setQuestion({
       title: `Skip ${node}?`,
-      text: "The update continues without this node's remaining steps. Its guests return first.",
+      text: "The update continues without this node's remaining steps, including its health check. Its guests return first.",
       label: "Skip",
       send: () => change("POST", "/cluster/upgrade/skip", { node }),
     });
@@ -88,6 +95,7 @@ export default function RollingUpdate({ live }: { live: Live }): ReactElement {
             mayChange && isActive && run.state !== "aborting" && (
               <>
                 {run.state === "running" ? command("Pause", "pause") : command("Resume", "resume")}
+                {Boolean(run.acceptable) && <Button variant="secondary" onClick={accept}>Accept fault</Button>}
                 <Button variant="secondary" isDanger onClick={abort}>Abort</Button>
               </>
             )

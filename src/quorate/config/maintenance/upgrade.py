@@ -72,7 +72,9 @@ class Progress:
     unmovable: list[int] = field(default_factory=list)
     """The guests that the plan has listed for a shutdown."""
     faults: list[str] = field(default_factory=list)
-    """What was already broken on the node before its update."""
+    """What was already broken on the node before its update, or has been accepted since."""
+    acceptable: list[str] = field(default_factory=list)
+    """In a pause: the keys of its causes, if the administrator may accept them."""
     attempt: str = ""
     """Names the APT job that was started and whose result is not recorded yet."""
     boot_id: str = ""
@@ -108,7 +110,7 @@ class Run:
     ended: int = 0
     options: Options = field(default_factory=Options)
     baseline: list[str] = field(default_factory=list)
-    """The health errors and failing replication jobs at its start."""
+    """The health errors and failing replication jobs at its start, and those accepted since."""
     nodes: list[Progress] = field(default_factory=list)
     extra: dict[str, Any] = field(default_factory=dict)
 

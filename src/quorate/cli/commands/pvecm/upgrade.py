@@ -71,6 +71,7 @@ def commands(settings: Settings) -> list[Command]:
         ),
         public("upgrade pause", upgrade.PAUSE, _send),
         public("upgrade resume", upgrade.RESUME, _send, **waiting),
+        public("upgrade accept", upgrade.ACCEPT, _send, **waiting),
         public("upgrade skip", upgrade.SKIP, _send, "node", **waiting),
         public("upgrade abort", upgrade.ABORT, _send),
         public("node drain", DRAIN, _on_node, "node"),

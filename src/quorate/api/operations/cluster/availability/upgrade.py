@@ -73,6 +73,7 @@ def _sender(name: str) -> Callable[..., None]:
         changes: dict[str, Callable[[Run], None]] = {
             "pause": control.request_pause,
             "resume": control.resume,
+            "accept": control.accept,
             "abort": control.request_abort,
             "skip": partial(control.skip, node=node, online=online, now=int(host.clock.now())),
         }
@@ -117,6 +118,7 @@ _RUN: Final[Parameters] = {
     "node": String(description="The node whose turn it is.", optional=True),
     "cause": String(description="Why it is paused.", optional=True),
     "advice": String(description="The command that continues it.", optional=True),
+    "acceptable": Boolean(description="Whether the cause can be accepted.", optional=True),
     "silent": Integer(description="For how long that node has not reported.", unit="seconds", optional=True),
     "nodes": Array(
         description="In their order.",
@@ -211,6 +213,9 @@ START: Final = _post(
 )
 PAUSE: Final = _command("pause", "Pause the rolling update at its next safe point.")
 RESUME: Final = _command("resume", "Continue the rolling update, by repeating the step that it paused in.")
+ACCEPT: Final = _command(
+    "accept", "Accept the fault that paused the rolling update, and continue with the remaining checks."
+)
 SKIP: Final = _command(
     "skip",
     "Leave a node out of the rolling update. If it was begun, its guests return first.",
@@ -221,4 +226,4 @@ ABORT: Final = _command(
     "End the rolling update and undo its flags. A running installation is completed; no guest is moved.",
 )
 
-OPERATIONS: Final = [STATUS, PLAN, START, PAUSE, RESUME, SKIP, ABORT]
+OPERATIONS: Final = [STATUS, PLAN, START, PAUSE, RESUME, ACCEPT, SKIP, ABORT]
