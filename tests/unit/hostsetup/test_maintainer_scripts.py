@@ -99,7 +99,17 @@ def test_upgrade_restarts_the_lrm_then_the_crm_last_and_leaves_the_multiplexer(t
 )
 def test_daemons_of_0_3_stop_before_their_modules_move(tmp_path, version, hanging, stopped):
     called = run(tmp_path, "preinst", "upgrade", version, hanging=hanging)
-    assert called == [f"deb-systemd-invoke stop {name}.service" for name in stopped.split()]
+    assert called[:-1] == [f"deb-systemd-invoke stop {name}.service" for name in stopped.split()]
+    assert [line.split()[0] for line in called[-1:]] == ["py3clean"] * bool(stopped)
+
+
+def test_upgrade_removes_the_bytecode_of_packages_that_have_moved(tmp_path):
+    storage = tmp_path / "home/lib/python3.11/site-packages/quorate/storage"
+    for name in ("a.py", "__pycache__/a.pyc", "drivers/__pycache__/b.pyc", "drivers/zfs/__pycache__/c.pyc"):
+        (storage / name).parent.mkdir(parents=True, exist_ok=True)
+        (storage / name).touch()
+    run(tmp_path, "postinst", "configure", "0.3.0")
+    assert sorted(path.name for path in storage.rglob("*")) == ["__pycache__", "a.py", "a.pyc"]
 
 
 def test_removal_disarms_the_watchdog_before_anything_else(tmp_path):
