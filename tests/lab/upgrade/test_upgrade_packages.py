@@ -1,4 +1,4 @@
-"""A rolling update with the real APT and dpkg in bad states, and with a kernel that does not boot. In order."""
+"""A rolling update with the real APT and dpkg in bad states, and a kernel that does not boot. In order."""
 
 import re
 
