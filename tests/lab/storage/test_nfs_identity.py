@@ -44,7 +44,7 @@ def api(lab):
 def node(lab, api):
     """Has the storage 'nas' on the export 'old', with a disk of VM 100."""
     node = lab.nodes[0]
-    sh(node, "mkdir /srv/nas/old")
+    sh(node, "mkdir -p /srv/nas/old")
     export(node, "rw")
     api("POST", "/storage", storage="nas", type="nfs", server="n1", export="/srv/nas/old")
     api("POST", f"{NAS}/content", vmid=100, filename="vm-100-disk-0.raw", size="1M")
@@ -84,7 +84,7 @@ def test_restored_export_is_mounted_again_and_an_empty_one_is_refused(node, api)
         api("GET", f"{NAS}/content")
     assert "marker" in node.run(["pvesm", "status"]).stderr
     assert sh(node, "ls -A /srv/nas/old") == ""
-    sh(node, "pvesm accept nas")
+    api("POST", f"{NAS}/accept")
     assert api("GET", f"{NAS}/content") == []
 
 
@@ -107,16 +107,6 @@ def test_relocation_needs_a_current_copy(node, api):
     assert len(set(sh(node, "find /srv/nas -name '.quorate*' -printf '%f '").split())) == 2
     api("DELETE", "/storage/nas")
     assert mounted(node) == ""
-
-
-def test_relocation_works_after_the_old_address_is_gone(node, api):
-    sh(node, "ip address add 10.77.0.99/32 dev lo")
-    api("POST", f"{NAS}/relocate", server="10.77.0.99")
-    assert mounted(node) == "10.77.0.99:/srv/nas/old"
-    sh(node, "ip address del 10.77.0.99/32 dev lo")
-    assert "server '10.77.0.99' does not respond" in node.run(["pvesm", "status"]).stderr
-    api("POST", f"{NAS}/relocate", server="n1")
-    assert len(api("GET", f"{NAS}/content")) == 1
 
 
 def test_status_daemon_reports_a_read_only_export_and_unmounts_a_removed_one(node, api):
@@ -151,3 +141,15 @@ def test_proof_fails_on_a_clone_of_a_volume_group(node, api):
     clone = "dd if=/dev/sda of=/dev/sdb bs=1M count=2 conv=fsync; wipefs -a /dev/sda; udevadm settle"
     same, cloned = node.python(PROVE, "san", "vm-100-disk-0", "true", clone).splitlines()
     assert (same, "has WWID" in cloned) == ("None", True), cloned
+
+
+def test_server_changes_its_address_while_the_storage_is_disabled(node, api):
+    """A mount that outlives its address blocks NFS 4 mounts of the same server at the new one."""
+    sh(node, "ip address add 10.77.0.99/32 dev lo")
+    api("POST", f"{NAS}/relocate", server="10.77.0.99")
+    assert mounted(node) == "10.77.0.99:/srv/nas/old"
+    api("PUT", "/storage/nas", disable=1)
+    sh(node, "umount /mnt/pve/nas; ip address del 10.77.0.99/32 dev lo")
+    api("POST", f"{NAS}/relocate", server="n1")
+    api("PUT", "/storage/nas", disable=0)
+    assert len(api("GET", f"{NAS}/content")) == 1

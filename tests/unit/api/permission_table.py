@@ -388,6 +388,8 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /storage/{storage}": needs("/storage/local", "Datastore.Allocate"),
     "POST /storage": needs("/storage", "Datastore.Allocate"),
     "PUT /storage/{storage}": needs("/storage", "Datastore.Allocate"),
+    "POST /nodes/{node}/storage/{storage}/relocate": needs("/storage", "Datastore.Allocate"),
+    "POST /nodes/{node}/storage/{storage}/accept": needs("/storage", "Datastore.Allocate"),
     "DELETE /storage/{storage}": needs("/storage", "Datastore.Allocate"),
     "GET /nodes/{node}/replication": LOGGED_IN,  # the handler: guests
     "GET /nodes/{node}/replication/{id}": LOGGED_IN,

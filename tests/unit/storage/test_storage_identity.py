@@ -3,12 +3,16 @@
 import json
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from quorate.api.operations.nodes.storage import identity as operations
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.guests.core.running_reports import to_value
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.storage import setup
@@ -136,6 +140,25 @@ def test_mount_of_a_container_or_the_administrator_is_not_unmounted(tmp_path, pa
     with pytest.raises(StorageError, match=reason):
         node.driver.activate()
     assert node.commands == []
+
+
+@pytest.mark.parametrize(
+    ("is_online", "force", "problem"),
+    [
+        (True, False, "running guests .*: 101"),
+        (True, True, "running guests"),
+        (False, False, "'n2' is offline"),
+    ],
+)
+def test_relocation_waits_for_guests_on_other_nodes(tmp_path, monkeypatch, is_online, force, problem):
+    node, members = Node(tmp_path, "nfs"), SimpleNamespace(nodes={"n2": SimpleNamespace(online=is_online)})
+    monkeypatch.setattr(Cfs, "members", lambda _: members)
+    monkeypatch.setattr(Cfs, "status_of_all", lambda *_: {"n2": to_value([101])})
+    config = node.write("etc/pve/nodes/n2/lxc/101.conf", "mp0: /database,mp=/srv\n")
+    operations._require_stopped(node.host, "data", node.driver.storage, force=force)
+    config.write_text("mp0: /data/files,mp=/srv\n")
+    with pytest.raises(StorageError, match=problem):
+        operations._require_stopped(node.host, "data", node.driver.storage, force=force)
 
 
 def test_rejected_password_is_not_stored(tmp_path):

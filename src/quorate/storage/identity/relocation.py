@@ -11,12 +11,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.errors import raising
 from quorate.config.sections import SectionFile
 from quorate.config.storage import Storage, declared_keys
 from quorate.config.storage_changes import change_storage
 from quorate.node.host import Host
-from quorate.storage.backends.files import shares, unmounting
+from quorate.storage.backends.files import shares
 from quorate.storage.backends.files.volume_files import DirectoryStorage
 from quorate.storage.identity import guest_disks, records
 from quorate.storage.identity.marker import Marker, new_identity
@@ -79,9 +78,6 @@ def _originals(host: Host, name: str, old: Storage) -> dict[str, guest_disks.Dis
     try:
         files.check_responding()
     except StorageError:
-        # NFS 4 recognizes a server at a new address, and would keep using the dead connection
-        with raising(StorageError, OSError), unmounting.mount_lock(host.settings, name):
-            unmounting.unmount(host, name, old)
         with suppress(StorageError):
             listing = guest_disks.listing_script(old, host.settings.at(shares.TRIAL_DIRECTORY))
             return guest_disks.parse_listing(shares.run_on_trial(name, old, host, listing))

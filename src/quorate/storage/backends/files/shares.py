@@ -135,5 +135,10 @@ def _mount(
             helper = host.settings.at(f"/sbin/mount.{storage.kind}")
             package = PACKAGES[helper.name]
             hint = "" if helper.exists() else f"\ninstall the package '{package}'"
+        if storage.kind == "nfs" and "timeout" in err.reason:
+            hint += (
+                "\nIf the server's address changed while it was mounted, the kernel waits for the old one:"
+                " restore that address and unmount its shares, or reboot this node"
+            )
         cause = (err.stderr.strip() or err.reason) if wrapper else err
         raise StorageError(f"unable to mount storage '{name}': {cause}{hint}") from err
