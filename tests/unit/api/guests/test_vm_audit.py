@@ -84,6 +84,11 @@ def test_audit_reports_entry_in_every_section(line, problem, section):
     assert problem in finding.problem
 
 
+def test_audit_accepts_a_lun_as_a_disk():
+    text = "scsi0: nas:0.0.1.scsi-36001\nunused0: nas:0.0.2.scsi-36002\nvmstate: nas:0.0.3.scsi-36003\n"
+    assert [finding.key for finding in audit_config(201, GuestFile(text, 201))] == ["vmstate"]
+
+
 def test_audit_accepts_an_ordinary_vm():
     text = (
         f"scsi0: {OWN_DISK},format=raw\nscsi1: data:200/base-200-disk-0.raw/201/vm-201-disk-1.qcow2\n"

@@ -13,7 +13,7 @@ from quorate.config.guest import GuestFile
 from quorate.guests.qemu.cloudinit.cloud_options import PRIVATE_KEY_STORED, has_private_key
 from quorate.guests.qemu.config.drives import DRIVES, EMPTY, VOLUMES, Drive, format_problem, is_own_disk
 from quorate.schema.properties import properties
-from quorate.storage.names import guest_of
+from quorate.storage.names import StorageError, guest_of, parse_lun_name
 
 
 class Finding(NamedTuple):
@@ -65,4 +65,14 @@ def _volume_problem(vmid: int, key: str, drive: Drive) -> str | None:
     if key in DRIVES and drive.is_cdrom:
         is_expected = is_own if drive.is_cloud_init else drive.content == "iso"
         return None if is_expected else f"'{drive.file}' is attached as a CD, but is not an ISO image"
+    if (key in DRIVES or key.startswith("unused")) and _is_lun(drive.volume):
+        return None  # it has no owner, and only an administrator of its storage can attach it
     return None if is_own else f"'{drive.file}' is attached as a disk, but is not a disk image of this VM"
+
+
+def _is_lun(volid: str) -> bool:
+    try:
+        parse_lun_name(volid.partition(":")[2])
+    except StorageError:
+        return False
+    return True
