@@ -6,6 +6,8 @@ from quorate.base.process.commands import Result
 from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
+from quorate.doctor.checks.iscsi import check_iscsi
+from quorate.doctor.problems import Kind
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.storage.backends.iscsi import driver, target
@@ -170,3 +172,35 @@ def test_lun_whose_link_udev_renews_during_the_rescan_is_refused(node, monkeypat
     san = node.storages.driver("san")
     with pytest.raises(StorageError, match="does not exist"):
         san.find_lun(san.parse_name(f"0.0.1.{WWID}"), rescan=True)
+
+
+def test_lun_is_listed_by_its_wwid_and_a_paths_link_leads_to_its_multipath_device(node):
+    serial, block = "scsi-SIET_VIRTUAL-DISK_sn1", node.root / "sys/block"
+    node.add_disk("sda", 1, "scsi-1IET_0001", "scsi-33000000100000001", WWID, serial)
+    (listed,) = node.storages.volumes("san")
+    assert listed["volid"].endswith(WWID)
+    write(block / "dm-0/dm/uuid", f"mpath-3{NAA}1".encode())
+    write(block / "dm-0/size", b"8")
+    node.add_links("dm-0", f"dm-uuid-mpath-3{NAA}1")
+    link(block / "sda/holders/dm-0", block / "dm-0")
+    link(block / "dm-0/slaves/sda", block / "sda")
+    assert node.storages.volumes("san") == [listed]
+    for name in (WWID, serial):
+        assert node.size(name) == 4096
+        assert node.storages.location(f"san:0.0.1.{name}").path.resolve().name == "dm-0"
+
+
+def test_replaced_lun_and_dead_session_are_findings(node, monkeypatch):
+    monkeypatch.setattr(target.Target, "known_portals", lambda *_: [])
+    monkeypatch.setattr(target, "_portal_of", lambda session: target.Portal(session.name, 3260))
+    write(node.root / "etc/pve/storage.cfg", CONFIG.encode())
+    host = Host(settings=Settings(node.root), node="n1")
+    node.add_disk("sda", 1, WWID)
+    assert check_iscsi(host) == []
+    node.map_lun("sda", 2)
+    write(node.session.with_name("session2") / "targetname", b"iqn.a\n")
+    write(node.session.with_name("session2") / "state", b"FAILED\n")
+    assert [(trouble.kind, trouble.subject) for trouble in check_iscsi(host)] == [
+        (Kind.SAN_LUN_REPLACED, "storage/n1/san"),
+        (Kind.SAN_PATH_LOST, "storage/n1/san"),
+    ]

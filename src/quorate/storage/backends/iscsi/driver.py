@@ -7,11 +7,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
+from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.storage.backends.block import BlockDriver
 from quorate.storage.backends.iscsi import guest_luns
 from quorate.storage.backends.iscsi.identity import LunNames
+from quorate.storage.backends.iscsi.portals import PortalHistory
 from quorate.storage.backends.iscsi.target import BY_ID, Lun, Target
-from quorate.storage.driver import Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.backends.iscsi.users import open_devices
+from quorate.storage.driver import LOCK_SECONDS, Feature, Transfer, Volume, VolumeInfo
 from quorate.storage.location import BlockDevice, Location
 from quorate.storage.names import StorageError, VolumeMissingError, VolumeName, parse_lun_name
 
@@ -28,18 +32,24 @@ class IscsiDriver(BlockDriver):
         _ = self.target  # parses the name and the portal
 
     def activate(self) -> None:
-        target = self.target
-        guest_luns.hide_from_host(self.host)  # before a login makes udev examine the LUNs
-        stamp = self.host.settings.at(f"/run/quorate-iscsi/{self.name}")
-        with suppress(FileNotFoundError):
-            if (
-                target.is_logged_in()
-                and 0 <= self.host.clock.now() - stamp.stat().st_mtime < REFRESH_INTERVAL
-            ):
-                return
-        target.connect(f"storage '{self.name}' is not online")
-        stamp.parent.mkdir(parents=True, exist_ok=True)
-        stamp.touch()
+        self._connect(discover=False)
+
+    def activate_unattended(self) -> None:
+        self._connect(discover=True)
+
+    def check_serving(self) -> None:
+        self.activate()
+        if not self.target.luns():  # a server that boots can accept logins before its disks are ready
+            raise StorageError(f"storage '{self.name}' is not online: its target offers no LUN to this node")
+
+    def check_writable(self) -> None:
+        """One write-protected LUN among others can be intended, and must not stop their guests."""
+        luns = self.target.luns() if "images" in self.storage.contents else []
+        if luns and all(lun.is_read_only for lun in luns):
+            raise StorageError(
+                f"storage '{self.name}' is read-only: its LUNs are write-protected, check this node's"
+                " access on the server"
+            )
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         return [
@@ -69,7 +79,12 @@ class IscsiDriver(BlockDriver):
         return frozenset({Feature.COPY, Feature.DIRECT_IO, Feature.IO_URING} if snapshot is None else ())
 
     def location(self, volume: VolumeName, snapshot: str | None = None) -> Location:
-        return BlockDevice(_link(volume))
+        """Reads udev's links: the volume's own may lead to a single path of a multipath device."""
+        link = _link(volume)
+        with suppress(StorageError, OSError):
+            if (lun := self._linked_lun(volume)).is_multipath and link.resolve().name != lun.device:
+                return BlockDevice(lun.path)
+        return BlockDevice(link)
 
     def allocate(
         self, vmid: int, size: int, form: str, volume: VolumeName | None = None, *, thin: bool = False
@@ -88,17 +103,10 @@ class IscsiDriver(BlockDriver):
 
     def is_open(self, volume: VolumeName) -> bool:
         try:
-            device = f"/dev/{self._linked_lun(volume).device}"
+            lun = self._linked_lun(volume)
         except VolumeMissingError:
             return False
-        # Reads only the links: stat would block on the files of other, hanging storages
-        for descriptors in Path("/proc").glob("[0-9]*/fd"):
-            with suppress(OSError):
-                for descriptor in descriptors.iterdir():
-                    with suppress(OSError):
-                        if str(descriptor.readlink()) == device:
-                            return True
-        return False
+        return bool(open_devices({lun.device, *lun.disks}))
 
     def is_active(self, volume: VolumeName, snapshot: str | None = None) -> bool:
         return _link(volume).exists()
@@ -110,6 +118,8 @@ class IscsiDriver(BlockDriver):
         return self.location(volume)
 
     def check_identity(self, volume: VolumeName) -> None:
+        if move := PortalHistory(self.host, self.target).pending_move():
+            raise StorageError(f"unable to use storage '{self.name}': {move}: stop its guests there")
         self._check_name(volume, LunNames(self.host.settings.root))
 
     def find_lun(self, volume: VolumeName, *, rescan: bool = False) -> Lun:
@@ -122,9 +132,39 @@ class IscsiDriver(BlockDriver):
             self._check_name(volume, names)  # it may be present under an outdated name
         lun = self._linked_lun(volume)
         if rescan:
-            self.target.rescan_disks(names.disks(lun.device), f"unable to rescan '{self.volid(volume)}'")
+            self.target.rescan_disks(lun.disks, f"unable to rescan '{self.volid(volume)}'")
         self._check_name(volume, names, may_query=True)
         return self._linked_lun(volume)  # the rescan can make udev remove the link
+
+    def _connect(self, *, discover: bool) -> None:
+        target, what = self.target, f"storage '{self.name}' is not online"
+        guest_luns.hide_from_host(self.host)  # before a login makes udev examine the LUNs
+        stamp = self.host.settings.at(f"/run/quorate-iscsi/{self.name}")
+        if not discover and self._is_fresh(stamp):
+            return
+        # Two processes could otherwise each log in to another portal
+        lock = file_lock(stamp.parent / ".locks" / f"{target.name}.lock", LOCK_SECONDS, clock=self.host.clock)
+        with raising(StorageError, LockTimeoutError), lock:
+            if not discover and self._is_fresh(stamp):
+                return
+            stamp.unlink(missing_ok=True)  # until the new devices are complete
+            history = PortalHistory(self.host, target)
+            if history.former_portals():
+                target.leave_former_server(
+                    f"unable to move storage '{self.name}' to portal '{target.portal}'"
+                )
+            target.connect(what, discover=discover or str(target.portal) not in history.configured)
+            history.update()
+            stamp.write_text(str(target.portal))
+
+    def _is_fresh(self, stamp: Path) -> bool:
+        try:
+            age, portal = self.host.clock.now() - stamp.stat().st_mtime, stamp.read_text()
+        except FileNotFoundError:
+            return False
+        return (
+            0 <= age < REFRESH_INTERVAL and portal == str(self.target.portal) and self.target.is_logged_in()
+        )
 
     def _check_name(self, volume: VolumeName, names: LunNames, *, may_query: bool = False) -> None:
         if problem := names.mismatch(_link(volume).name, may_query=may_query):
@@ -137,7 +177,7 @@ class IscsiDriver(BlockDriver):
             raise VolumeMissingError(f"volume '{self.volid(volume)}' does not exist")
         device = Path(os.path.realpath(link)).name
         for lun in self.target.luns():
-            if lun.device == device:
+            if device in (lun.device, *lun.disks):
                 return lun
         raise StorageError(f"volume '{self.volid(volume)}' not part of target '{self.target.name}'")
 

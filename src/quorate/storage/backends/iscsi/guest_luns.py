@@ -7,7 +7,6 @@ of the guests' LUNs, and each node turns it into a udev rule.
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 from contextlib import suppress
@@ -19,6 +18,7 @@ from quorate.cfs.client import CfsError, file_lock_id
 from quorate.hostsetup.lvm_filter import GUEST_LUN_DIRECTORY, GUEST_LUN_RULES
 from quorate.node.host import Host
 from quorate.storage.backends.iscsi.target import BY_ID, Lun
+from quorate.storage.backends.iscsi.users import is_held, with_partitions
 from quorate.storage.backends.lvm.group import KINDS, configured_storages, report
 from quorate.storage.names import StorageError
 from quorate.storage.tools import MissingToolError, run_tool
@@ -44,11 +44,13 @@ def guest_luns(host: Host) -> list[str]:
 def reserve(host: Host, volid: str, lun: Lun) -> None:
     """Record a LUN as a guest's and hide it from this node; refuse one that the hosts use."""
     what = f"volume '{volid}' cannot be a guest's disk"
-    if not set(lun.links) & set(guest_luns(host)):
+    listed = guest_luns(host)
+    if not set(lun.links) & set(listed):
         _take_from_host(host, lun, what)
+    if lun.link not in listed:  # its other names do not cover a multipath device
         try:
             with host.cfs.lock(file_lock_id(FILE)):
-                names = [*guest_luns(host), lun.path.name]
+                names = [*guest_luns(host), lun.link]
                 host.cfs.write(FILE, "".join(f"{name}\n" for name in names).encode(), mode=0o600)
         except CfsError as err:
             raise StorageError(f"{what}: {err}") from err
@@ -77,7 +79,8 @@ def hide_from_host(host: Host) -> None:
 def rules(names: list[str]) -> str:
     """Return udev rules that add a link which LVM's filter rejects, and that stop autoactivation."""
     lines = [
-        f'SUBSYSTEM=="block", SYMLINK=="disk/by-id/{name}|disk/by-id/{name}-part*",'
+        f'SUBSYSTEM=="block", SYMLINK=="disk/by-id/{name}|disk/by-id/{name}-part*'
+        f'|disk/by-id/dm-uuid-*mpath-{name.removeprefix("scsi-")}",'
         f' SYMLINK+="{GUEST_LUN_DIRECTORY}/%k", ENV{{ID_FS_TYPE}}="", ENV{{ID_FS_USAGE}}=""\n'
         for name in names
     ]
@@ -92,7 +95,7 @@ def _take_from_host(host: Host, lun: Lun, what: str) -> None:
     rows = []
     with suppress(MissingToolError):
         rows = report("pvs", "pv_name,vg_name,vg_uuid", [], what)
-    own = {lun.device, *(part.parent.name for part in Path("/sys/block", lun.device).glob("*/partition"))}
+    own = with_partitions(lun.device)
     groups = {row["vg_uuid"]: row["vg_name"] for row in rows if row.get("vg_name")}
     on_lun = {row.get("vg_uuid") for row in rows if Path(os.path.realpath(row["pv_name"])).name in own}
     for uuid in on_lun & set(groups):
@@ -103,9 +106,5 @@ def _take_from_host(host: Host, lun: Lun, what: str) -> None:
                 if storage.kind in KINDS and storage.options.get("vgname") == groups[uuid]:
                     raise StorageError(f"{what}: it holds the volume group of storage '{name}'")
         run_tool(["vgchange", "-an", "--select", f"vg_uuid={uuid}"], what)
-    if not lun.device.startswith("dm-"):  # kpartx holds every partitioned multipath device
-        try:
-            os.close(os.open(lun.path, os.O_RDONLY | os.O_EXCL))
-        except OSError as err:
-            busy = f"this node uses it, see 'lsblk {lun.path}'"
-            raise StorageError(f"{what}: {busy if err.errno == errno.EBUSY else err.strerror}") from err
+    if is_held(lun.device):
+        raise StorageError(f"{what}: this node uses it, see 'lsblk {lun.path}'")

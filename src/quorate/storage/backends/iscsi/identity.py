@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.storage.backends.iscsi import multipath
 from quorate.storage.tools import run_tool
 
 _PREFIXES: Final = ("scsi-", "dm-uuid-mpath-")
@@ -54,8 +55,8 @@ class LunNames:
                     return f"LUN '{name}' is now /dev/{device}, which has another name: {self._cure(device)}"
             return None
         device = self._device(name)
-        links = self._links.get(device, [])
-        for disk in self.disks(device):
+        links = [link for each in {device, self._top(device)} for link in self._links.get(each, [])]
+        for disk in self.disks(self._top(device)):
             if present := self._identifiers(disk):
                 is_same = self._claims(disk, name, links) <= present
             else:
@@ -70,8 +71,14 @@ class LunNames:
     def mismatches(self, disks: Sequence[str]) -> Iterator[str]:
         """Yield one `mismatch` for each changed device that has one of these disks."""
         for device, links in self._links.items():
-            if not set(self.disks(device)).isdisjoint(disks) and (problem := self.mismatch(links[-1])):
+            is_wanted = device == self._top(device) and not set(self.disks(device)).isdisjoint(disks)
+            if is_wanted and (problem := self.mismatch(links[-1])):
                 yield problem
+
+    def _top(self, device: str) -> str:
+        """Return the multipath device of a path, or else the device itself."""
+        above = multipath.device_above(self._block / device)
+        return above.name if above else device
 
     def _device(self, name: str) -> str:
         return Path(os.path.realpath(self._by_id / name)).name
@@ -105,6 +112,7 @@ class LunNames:
         }
 
     def _cure(self, device: str) -> str:
+        device = self._top(device)
         commands = [f"multipath -f /dev/{device}"] if device.startswith("dm-") else []
         commands += [f"echo 1 > /sys/block/{disk}/device/delete" for disk in self.disks(device)]
         return (
