@@ -11,7 +11,7 @@ from pathlib import Path
 from quorate.doctor.checks.zfs import diagnose
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
-from quorate.storage.names import VolumeExistsError, VolumeInUseError
+from quorate.storage.names import StorageError, VolumeExistsError, VolumeInUseError
 from quorate.storage.own_snapshots import ForeignSnapshotError
 from tests.lab.storage.support_node_contract import (
     GUEST,
@@ -97,6 +97,7 @@ def other_pool(name):
     finally:
         sh("! test -e /proc/spl/kstat/zfs/other || zpool destroy other; udevadm settle")
         sh(f"dmsetup remove --retry -j {device[0]} -m {device[1]}; losetup -d {loop}; rm /root/other.img")
+        sh("rm -f /var/lib/pve-manager/pool-identities/other.json")
 
 
 def with_history(s):
@@ -106,6 +107,30 @@ def with_history(s):
         s.storages.snapshot(volid, "create", name)
         s.write(volid, pattern(seed))
     return volid
+
+
+@zfs_case
+def replaced_or_read_only_pool_is_refused(s):
+    def refusal(check):
+        try:
+            check()
+        except StorageError as err:
+            return str(err)
+        raise AssertionError("not refused")
+
+    driver = s.storages.driver("other")
+    with other_pool("disk"):
+        driver.activate()
+        sh("zpool destroy other; zpool create other /dev/mapper/disk")
+        assert "pvesm accept other" in refusal(driver.activate)
+        driver.accept_identity()
+        driver.activate()
+        sh("zfs set readonly=on other")
+        sh(refusal(driver.check_writable).split("'")[-2])
+        driver.check_writable()
+        sh("zpool export other; zpool import -N -o readonly=on -d /dev/mapper/disk other")
+        assert "import it without" in refusal(driver.check_writable)
+        sh("zpool export other")
 
 
 @zfs_case

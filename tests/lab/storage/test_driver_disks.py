@@ -17,6 +17,7 @@ IN_USE = "device '/dev/sda' is already in use: "
 RESET = r"""
 systemctl stop pvestatd
 rm -f /etc/pve/qemu-server/*.conf /etc/pve/storage.cfg /etc/systemd/system/mnt-pve-*
+rm -rf /var/lib/pve-manager/pool-identities
 swapoff -a
 umount -q /dev/sd?* /dev/ubdb* || true
 for group in $(vgs --noheadings -o vg_name); do vgremove -qqff "$group"; done

@@ -62,6 +62,7 @@ def interpreter(node):
 def run(node, interpreter):
     yield interpreter
     sh(node, "lvremove -f b-vg; lvremove -f --select 'pool_lv=data || lv_name=small' a-vg")
+    sh(node, "rm -f /var/lib/pve-manager/pool-identities/slow.json")  # each test creates its own
 
 
 def test_thin_volumes_of_the_native_tools_are_taken_over(run):

@@ -43,6 +43,7 @@ def write(path, text):
 @pytest.fixture
 def host(tmp_path):
     write(tmp_path / "proc/spl/kstat/zfs/rpool/state", "ONLINE\n")
+    write(tmp_path / "proc/spl/kstat/zfs/rpool/guid", "1\n")
     write(tmp_path / "proc/mounts", "rpool/data /rpool/data zfs rw 0 0\n")
     return Host(settings=Settings(root=tmp_path), node="n1")
 

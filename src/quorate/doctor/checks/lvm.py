@@ -24,6 +24,7 @@ from quorate.storage.backends.lvm.group import (
     configured_storages,
 )
 from quorate.storage.backends.lvm.scratch import is_claimed, is_scratch, worker_host
+from quorate.storage.backends.pool_identity import WrongPoolError
 from quorate.storage.tools import run_tool
 
 MAX_NAMED: Final = 10
@@ -71,7 +72,7 @@ def check_lvm(host: Host) -> list[Trouble]:
             group = VolumeGroup(name, storage, host)
             try:
                 found += _group_problems(group, storage, group.volumes())
-            except MissingGroupError:
+            except (MissingGroupError, WrongPoolError):
                 continue  # reported as an inactive storage
     return found
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from quorate.node.host import Host
 from quorate.storage.backends.lvm.report import SKIP_SUSPENDED, read_report
+from quorate.storage.backends.pool_identity import forget_pool
 from quorate.storage.disks.inventory import disk_lock
 from quorate.storage.disks.setup import Creation, creating, erase_released, refuse_volumes
 from quorate.storage.names import StorageError
@@ -89,6 +90,7 @@ def create_group(host: Host, name: str, device: str, *, thin: bool) -> Iterator[
         if thin:
             _create_pool(creation, name)
             host.out.line(f"created thin pool '{name}/{name}'")
+        forget_pool(host, f"lvm/{name}")
         yield
 
 

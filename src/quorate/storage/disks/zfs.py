@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.node.host import Host
+from quorate.storage.backends.pool_identity import forget_pool
 from quorate.storage.disks.devices import device_number
 from quorate.storage.disks.inventory import disk_lock
 from quorate.storage.disks.listing import stable_paths
@@ -120,6 +121,7 @@ def create_pool(host: Host, name: str, layout: Layout, *, ashift: int, compressi
         creation.undo.append(lambda: _destroy_if_on(name, paths, what))
         run_tool(["zpool", "create", *options, name, *layout.vdevs(paths)], what, timeout=CHANGE_TIMEOUT)
         host.out.line(f"created ZFS pool '{name}' ({layout.level}) on {', '.join(paths)}")
+        forget_pool(host, f"zfs/{name}")
         yield
 
 

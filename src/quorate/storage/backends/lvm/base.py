@@ -34,6 +34,19 @@ class LogicalVolumeDriver(BlockDriver):
     def check_options(self) -> None:
         checked_name(str(self.storage.options["vgname"]))
 
+    def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        self.group.identity.forget()  # that of a former storage with this name
+        self.group.refresh()
+        return super().on_add(secrets)
+
+    def on_remove(self) -> None:
+        with suppress(StorageError):  # an invalid name has no record
+            self.group.identity.forget()
+
+    def accept_identity(self) -> None:
+        self.group.refresh()
+        self.group.identity.write(self.group.state().uuid)
+
     def lock(self) -> AbstractContextManager[None]:  # type: ignore[override]
         return self.group.lock()
 

@@ -9,7 +9,7 @@ import os
 import re
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -21,6 +21,7 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
 from quorate.storage.backends.lvm.report import read_report
+from quorate.storage.backends.pool_identity import IdentityRecord, WrongPoolError
 from quorate.storage.driver import LOCK_SECONDS
 from quorate.storage.lock_keeper import LockKeeper
 from quorate.storage.names import StorageError
@@ -32,8 +33,9 @@ MAX_NAME: Final = 127
 PRESENCE_SECONDS: Final = 10.0
 """A task need not look for the group before each step: a step that misses it fails with the same message."""
 
-_last_seen: dict[str, float] = {}
+_last_seen: dict[str, tuple[float, GroupState]] = {}
 _NAME: Final = re.compile(rf"(?!\.\.?$)[A-Za-z0-9_.+][A-Za-z0-9_.+-]{{0,{MAX_NAME - 1}}}")
+_GROUP_FIELDS: Final = "vg_uuid,vg_attr,lv_count,pv_name"
 _FIELDS: Final = (
     "lv_name,lv_uuid,lv_attr,lv_size,pool_lv,origin,data_percent,metadata_percent,lv_tags,lv_time,lv_host"
     ",lv_autoactivation"
@@ -76,8 +78,31 @@ class LogicalVolume:
         return self.attributes[5] == "o"
 
     @property
+    def is_partial(self) -> bool:
+        return self.attributes[8] == "p"
+
+    @property
     def zeroes_new_blocks(self) -> bool:
         return self.attributes[7] == "z"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GroupState:
+    uuid: str
+    attributes: str
+    """See vg_attr in vgs(8)."""
+    is_empty: bool
+    paths: tuple[str, ...]
+    """Of the physical volumes that are present."""
+
+    @property
+    def devices(self) -> set[str]:
+        """The kernel's names of `paths`."""
+        return {Path(os.path.realpath(path)).name for path in self.paths}
+
+    @property
+    def is_partial(self) -> bool:
+        return self.attributes[3:4] == "p"
 
 
 class VolumeGroup:
@@ -88,17 +113,67 @@ class VolumeGroup:
         self._storage_name, self.storage, self.host = name, storage, host
         self._held: list[HeldLock] | None = None
 
+    @property
+    def identity(self) -> IdentityRecord:
+        return IdentityRecord(self.host, self._storage_name, f"lvm/{self.name}", shared=self.storage.shared)
+
     def require(self) -> None:
-        """Raise MissingGroupError if the group is missing even after a scan for new disks."""
-        if self.name in _last_seen and time.monotonic() - _last_seen[self.name] < PRESENCE_SECONDS:
-            return
+        """Raise MissingGroupError if the group is missing, WrongPoolError if another one has its name."""
+        state = self.state()
+        # An empty namesake on one node must not become the reference for all the others
+        if not (self.storage.shared and state.is_empty) or self.identity.read():
+            self.verify(state)
+
+    def verify(self, state: GroupState) -> None:
+        """Compare a group with the storage's record; without one, record it. Raises WrongPoolError."""
+        remedy = "Connect the right disks"
+        if self.storage.shared:
+            remedy += ", or remove the option 'shared' if each node has its own group"
         try:
-            self.report("vgs", "vg_name")
+            self.identity.verify(
+                state.uuid, f"volume group '{self.name}' on {', '.join(state.paths)}", remedy
+            )
+        except WrongPoolError:
+            self.refresh()
+            raise
+
+    def state(self) -> GroupState:
+        """Describe the group that has this name. Raises MissingGroupError after a scan for new disks."""
+        if (seen := _last_seen.get(self.name)) and time.monotonic() - seen[0] < PRESENCE_SECONDS:
+            return seen[1]
+        try:
+            rows = self.report("vgs", _GROUP_FIELDS)
         except MissingGroupError:
             # LVM's hints skip a disk that was empty when it was last read, before another node used it
             run_tool(["pvscan", "--cache"], "unable to scan for physical volumes", accept=(0, 5))
             run_tool(["vgscan", "--mknodes"], "unable to scan for volume groups", accept=(0, 5))
-            self.report("vgs", "vg_name")
+            rows = self.report("vgs", _GROUP_FIELDS)
+        if not rows or not rows[0].get("vg_uuid"):
+            raise StorageError(f"invalid LVM report for volume group '{self.name}': it has no UUID")
+        state = GroupState(
+            uuid=rows[0]["vg_uuid"],
+            attributes=rows[0].get("vg_attr", ""),
+            is_empty=rows[0].get("lv_count") == "0",
+            paths=tuple(row["pv_name"] for row in rows if row.get("pv_name", "").startswith("/")),
+        )
+        _last_seen[self.name] = time.monotonic(), state
+        return state
+
+    def refresh(self) -> None:
+        """Make the next `state` read the disks."""
+        _last_seen.pop(self.name, None)
+
+    def check_writable(self) -> None:
+        """Raise if the group or one of its disks refuses writes."""
+        state, what = self.state(), f"storage '{self._storage_name}' is read-only"
+        if state.attributes.startswith("r"):
+            raise StorageError(f"{what}: 'vgs {self.name}' shows the group without write access")
+        for device in sorted(state.devices):
+            with suppress(OSError):  # removed meanwhile
+                if self.host.settings.at(f"/sys/class/block/{device}/ro").read_text().strip() == "1":
+                    raise StorageError(
+                        f"{what}: /dev/{device} is write-protected, check the disk or its server"
+                    )
 
     def volumes(self) -> dict[str, LogicalVolume]:
         """Return the logical volumes by name. Raises MissingGroupError."""
@@ -113,14 +188,19 @@ class VolumeGroup:
         """Return the rows of ``lvs`` or ``vgs`` for the group or one volume. Raises MissingGroupError."""
         target = self.name if volume is None else self.full_name(volume)
         try:
-            rows = report(tool, fields, [*options, target], f"unable to read volume group '{self.name}'")
+            return report(tool, fields, [*options, target], f"unable to read volume group '{self.name}'")
         except ToolError as err:
-            _last_seen.pop(self.name, None)
+            self.refresh()
+            if "Multiple VGs found with the same name" in err.stderr:
+                command = "vgs --options vg_name,vg_uuid,pv_name"
+                raise WrongPoolError(
+                    f"several volume groups are named '{self.name}': find the wrong one with '{command}', and"
+                    " disconnect its disk or run 'vgrename UUID NEW-NAME'",
+                    command,
+                ) from err
             if f'Volume group "{self.name}" not found' in err.stderr:
                 raise MissingGroupError(f"no such volume group '{self.name}'") from err
             raise
-        _last_seen[self.name] = time.monotonic()
-        return rows
 
     def full_name(self, name: str) -> str:
         return f"{self.name}/{checked_name(name)}"

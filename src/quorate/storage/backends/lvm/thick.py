@@ -10,15 +10,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from quorate.storage.backends.lvm import on_lun as lvm_on_lun
 from quorate.storage.backends.lvm.base import LogicalVolumeDriver, Volumes, snapshots_of
-from quorate.storage.backends.lvm.group import LogicalVolume, checked_name
+from quorate.storage.backends.lvm.group import LogicalVolume, MissingGroupError, checked_name
 from quorate.storage.backends.lvm.scratch import Scratch, reserved_names, wipe_settings
 from quorate.storage.driver import Feature, Transfer, Volume, VolumeInfo
 from quorate.storage.location import Location, local_path
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName, stem_of
+from quorate.storage.stall import StalledError
 from quorate.storage.tools import run_tool
 from quorate.storage.transfer import qemu_img, raw_streams
 from quorate.storage.transfer.streams import naming_errors
@@ -33,6 +35,7 @@ _GUEST_TAG: Final = re.compile(r"pve-vm-[0-9]+")
 
 class LvmDriver(LogicalVolumeDriver):
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        further = super().on_add(secrets)
         for name, other in self.group.storages().items():
             if name != self.name and (self.storage.shared or self.storage.covers(self.host.node)):
                 used = f"storage '{name}' also uses volume group '{self.group.name}'"
@@ -43,16 +46,35 @@ class LvmDriver(LogicalVolumeDriver):
         wipe_settings(self.storage.options)
         if "base" in self.storage.options:
             lvm_on_lun.create_group(self.group)
-        return super().on_add(secrets)
+        if self.storage.is_for(self.host.node):
+            self.group.verify(self.group.state())
+        return further
 
     def activate(self) -> None:
-        if "base" in self.storage.options:
-            lvm_on_lun.activate_base(self.group)
+        self._require_base()
         self.group.require()
+
+    def accept_identity(self) -> None:
+        self._require_base()
+        super().accept_identity()
+
+    def check_writable(self) -> None:
+        if "base" in self.storage.options:
+            lvm_on_lun.check_base_writable(self.group)
+        self.group.check_writable()
+
+    def check_reachable(self, volume: VolumeName) -> None:
+        if self.group.state().is_partial:
+            found = self.find(self.group.volumes(), volume)
+            if found.is_partial and found.kind == "-":  # a RAID volume may run without one disk
+                raise StalledError(f"volume '{self.volid(volume)}' is on a disk that is missing: see 'pvs'")
 
     def check_identity(self, volume: VolumeName) -> None:
         if "base" in self.storage.options:
             lvm_on_lun.check_base(self.group)
+        if self.storage.shared and self.group.identity.read():
+            with suppress(MissingGroupError):
+                self.group.require()
 
     def holds(self, found: LogicalVolume) -> bool:
         return found.kind in f"{LISTED}oOC"  # also with an administrator's snapshot or cache
@@ -267,6 +289,10 @@ class LvmDriver(LogicalVolumeDriver):
     def _named_pieces(self, volume: VolumeName, stream: raw_streams.Receiver) -> raw_streams.Pieces:
         with naming_errors(self.volid(volume)):
             yield from stream.pieces()
+
+    def _require_base(self) -> None:
+        if "base" in self.storage.options:
+            lvm_on_lun.require_on_lun(self.group, lvm_on_lun.activate_base(self.group))
 
     def _chain(self, volumes: Volumes, volume: VolumeName) -> list[str]:
         """Return the existing logical volumes that make up a volume, its top last."""

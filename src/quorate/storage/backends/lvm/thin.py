@@ -45,6 +45,8 @@ class LvmThinDriver(LogicalVolumeDriver):
     def activate(self) -> None:
         self._check_local()
         if self._is_pool_active():
+            if not self._is_in_recorded_group():
+                self.group.require()
             return
         what = f"unable to activate storage '{self.name}'"
         self.group.require()
@@ -59,6 +61,20 @@ class LvmThinDriver(LogicalVolumeDriver):
             if parts and not self._is_pool_active():
                 run_tool(["lvchange", "-an", *map(self.group.full_name, parts)], what, accept=(0, 5))
         run_tool(["lvchange", "-ay", "-K", self.group.full_name(self.pool)], what, timeout=CHECK_SECONDS)
+
+    def check_writable(self) -> None:
+        """Ask the kernel, which makes a pool read-only when its metadata is full or damaged."""
+        name = self.group.full_name(self.pool)
+        layer = f"{self.group.mapper_name(self.pool)}-tpool"
+        device = layer if Path("/dev/mapper", layer).exists() else self.group.mapper_name(self.pool)
+        argv = ["dmsetup", "status", "--noflush", "--", device]
+        if {"ro", "Fail", "Error"} & set(
+            run_tool(argv, f"unable to query thin pool '{name}'").stdout.split()
+        ):
+            raise StorageError(
+                f"storage '{self.name}' is read-only: the metadata of thin pool '{name}' is full or damaged,"
+                " see the kernel's log and lvmthin(7)"
+            )
 
     def holds(self, found: LogicalVolume) -> bool:
         return found.kind == "V" and found.pool == self.pool
@@ -276,6 +292,15 @@ class LvmThinDriver(LogicalVolumeDriver):
         return layer.exists() or (
             self.group.is_mapped(self.pool) and self.group.is_mapped(f"{self.pool}_tmeta")
         )
+
+    def _is_in_recorded_group(self) -> bool:
+        """Check an active pool without running LVM: a device's UUID starts with that of its group."""
+        try:
+            uuid = (self.group.sysfs(f"{self.pool}_tmeta") / "dm/uuid").read_text()
+        except OSError:
+            return False
+        known = self.group.identity.read()
+        return known is not None and uuid.startswith(f"LVM-{known.replace('-', '')}")
 
     def _is_on_pool(self, name: str) -> bool:
         """Return whether an active volume belongs to this storage's pool, without running LVM."""

@@ -81,6 +81,25 @@ def pool_state(settings: Settings, pool: str) -> str | None:
         return None
 
 
+def pool_guid(settings: Settings, pool: str, what: str) -> str:
+    """Return the GUID of an imported pool."""
+    try:
+        return settings.at(f"/proc/spl/kstat/zfs/{pool}/guid").read_text().strip()
+    except FileNotFoundError:  # before ZFS 2.2
+        return pool_property(pool, "guid", what)
+
+
+def pool_property(pool: str, name: str, what: str) -> str:
+    return run_tool(["zpool", "get", "-Hp", "-o", "value", name, pool], what).stdout.strip()
+
+
+def is_set_read_only(dataset: str, what: str) -> bool:
+    """Return whether the children of a dataset inherit ``readonly``, which a mount option is not."""
+    text = run_tool(["zfs", "get", "-H", "-o", "value,source", "readonly", dataset], what).stdout
+    value, _, source = text.strip().partition("\t")
+    return value == "on" and source != "temporary"
+
+
 def check_responsive(settings: Settings, pool: str, what: str) -> None:
     """Refuse a pool on which every tool would hang. ``what``: the message prefix."""
     state = pool_state(settings, pool)

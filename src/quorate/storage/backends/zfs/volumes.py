@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.storage.backends.block import BlockDriver
+from quorate.storage.backends.pool_identity import IdentityRecord
 from quorate.storage.backends.zfs import (
     datasets as zfs,
     devices as zfs_devices,
@@ -55,17 +57,21 @@ class ZfsVolumes(BlockDriver):
         return self.parent.partition("/")[0]
 
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        self._identity().forget()  # that of a former storage with this name
         if "mountpoint" in self.storage.options or not self.storage.is_for(self.host.node):
             return {}
         self.activate()
         path = zfs.properties(self.parent, "mountpoint", f"unable to add storage '{self.name}'")["mountpoint"]
         return {"mountpoint": path} if path.startswith("/") else {}
 
+    def on_remove(self) -> None:
+        with suppress(StorageError):  # an invalid name has no record
+            self._identity().forget()
+
     def activate(self) -> None:
-        settings, what = self.host.settings, f"unable to activate storage '{self.name}'"
-        if zfs_pool.pool_state(settings, self.pool) is None:
-            zfs_pool.import_pool(settings, self.pool, what)
-        zfs_pool.check_responsive(settings, self.pool, what)
+        what = f"unable to activate storage '{self.name}'"
+        remedy = "Export it, and import the right one by its ID"
+        self._identity().verify(self._imported_guid(what), f"ZFS pool '{self.pool}'", remedy)
         if self.parent != self.pool and self.parent not in zfs_devices.mounts(self.host).values():
             try:
                 zfs.properties(self.parent, "type", what)
@@ -75,6 +81,16 @@ class ZfsVolumes(BlockDriver):
     def activate_unattended(self) -> None:
         self.activate()
         zfs_pool.mount_pool(self.parent, f"unable to activate storage '{self.name}'")
+
+    def accept_identity(self) -> None:
+        self._identity().write(self._imported_guid(f"unable to accept storage '{self.name}'"))
+
+    def check_writable(self) -> None:
+        what, problem = f"unable to query storage '{self.name}'", f"storage '{self.name}' is read-only"
+        if zfs_pool.pool_property(self.pool, "readonly", what) == "on":
+            raise StorageError(f"{problem}: export pool '{self.pool}', and import it without 'readonly=on'")
+        if zfs_pool.is_set_read_only(self.parent, what):
+            raise StorageError(f"{problem}: run 'zfs set readonly=off {shlex.quote(self.parent)}'")
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         entries: list[Volume] = []
@@ -337,6 +353,17 @@ class ZfsVolumes(BlockDriver):
     def _check_closed(self, volume: VolumeName, what: str) -> None:
         if self.is_open(volume):
             raise VolumeInUseError(f"{what}: it is in use: stop the guest or program that has it open")
+
+    def _identity(self) -> IdentityRecord:
+        return IdentityRecord(self.host, self.name, f"zfs/{self.pool}")
+
+    def _imported_guid(self, what: str) -> str:
+        """Import the pool if necessary, and return its GUID."""
+        settings = self.host.settings
+        if zfs_pool.pool_state(settings, self.pool) is None:
+            zfs_pool.import_pool(settings, self.pool, what)
+        zfs_pool.check_responsive(settings, self.pool, what)
+        return zfs_pool.pool_guid(settings, self.pool, what)
 
     def _children(self) -> list[Dataset]:
         return zfs.list_datasets(self.parent, f"unable to list storage '{self.name}'", depth=1)
