@@ -36,6 +36,7 @@ RUN_ELSEWHERE = {
     "firewall.md",
     "from-proxmox-ve.md",
     "lvm.md",
+    "multipath.md",
     "replication.md",
     "replication-any-storage.md",
     "replication-containers.md",
