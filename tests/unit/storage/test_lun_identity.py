@@ -6,7 +6,7 @@ from quorate.base.process.commands import Result
 from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
-from quorate.doctor.checks.iscsi import check_iscsi
+from quorate.doctor.checks.block.iscsi import check_iscsi
 from quorate.doctor.problems import Kind
 from quorate.node.host import Host
 from quorate.node.usage import Space
