@@ -83,6 +83,7 @@ class World:
         # Without a record before the failure, the first run ended meanwhile
         announced = (
             last.replicas.get(seen.node)
+            or last.replicas.get(last.job.get("target"))  # its start failed there, and HA has moved it on
             or {"time": self.before_failure.reports[self.down]["now"] - FIRST_RUN_SECONDS}
         )["time"]
         if (was_at_risk or is_accepted) and not is_shared:
