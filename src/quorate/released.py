@@ -719,6 +719,18 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    "quorate.doctor.checks.containers:config_findings": "quorate.guests.lxc.run.check:config_findings",
+    "quorate.guests.qemu.host.cpus:affinity_prefix": "quorate.compat.start_steps:affinity_prefix",
+    "quorate.guests.qemu.host.host_resources:prepare_resources": "quorate.compat.start_steps:prepare_resources",
+    "quorate.guests.qemu.host.node_checks:node_problems": "quorate.compat.start_steps:node_problems",
+    "quorate.guests.qemu.passthrough.lifecycle:reserve_devices": "quorate.compat.start_steps:reserve_devices",
+    "quorate.guests.qemu.run.control:activate_volumes": "quorate.compat.start_steps:activate_volumes",
+    "quorate.guests.qemu.run.launch:MAX_SECTOR_SIZE": "quorate.guests.qemu.host.node_facts:MAX_SECTOR_SIZE",
+    "quorate.guests.qemu.run.launch:MAX_WEIGHT": "quorate.guests.qemu.run.check:MAX_WEIGHT",
+    "quorate.guests.qemu.run.launch:is_safe_for_io_uring": "quorate.guests.qemu.host.node_facts:is_safe_for_io_uring",
+    "quorate.guests.qemu.run.launch:machine_of": "quorate.guests.qemu.host.node_facts:machine_of",
+    "quorate.guests.qemu.run.launch:processor_share": "quorate.guests.qemu.run.check:processor_share",
+    "quorate.guests.qemu.run.unattended:without_missing_isos": "quorate.compat.start_steps:without_missing_isos",
     "quorate.guests.migration.vm.preconditions:check_unmanaged": "quorate.compat.vm_helpers:check_unmanaged",
     "quorate.guests.migration.vm.transfer:wait_until_equal": "quorate.compat.vm_helpers:wait_until_equal",
     "quorate.guests.qemu.disks.firmware:firmware_options": "quorate.compat.vm_helpers:firmware_options",

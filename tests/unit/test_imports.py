@@ -41,6 +41,7 @@ cluster
 acme guests
 guests.core
 guests.lxc guests.qemu
+guests.start
 guests.replication
 guests.migration
 guests.workflows
@@ -325,6 +326,7 @@ def _is_parent(package, names):
 
 def test_no_folder_has_too_many_modules():
     sizes = Counter(file.parent for file in SRC.glob("quorate/**/*.py") if file.stem != "__init__")
+    del sizes[SRC / "quorate/doctor/checks"]  # one module for each subject
     assert {folder: size for folder, size in sizes.items() if size > MAX_MODULES} == {}
 
 

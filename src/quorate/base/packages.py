@@ -28,6 +28,7 @@ _TOOLS: Final = {
     "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"
     " vgchange vgcreate vgremove vgs vgscan",
     "lxc": "lxc-start",
+    "nftables": "nft",
     "lzop": "lzop",
     "mmdebstrap": "mmdebstrap",
     "nfs-common": "mount.nfs showmount",

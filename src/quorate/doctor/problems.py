@@ -220,7 +220,7 @@ class Kind(Enum):
     )
     VM_CANNOT_START = (
         _WARNING,
-        "a VM's hook script, CPU model or host CPUs are missing",
+        "a VM cannot start on its node",
         "A VM that runs keeps running, but its next start on this node fails, also one by HA or at boot.",
     )
     VM_IO_ERROR = (
@@ -675,8 +675,8 @@ class Kind(Enum):
     )
     SETTING_DISCARDED = (
         _WARNING,
-        "a Proxmox VE node does not understand a shared setting",
-        "That node ignores the setting or its whole line, and erases it when it next writes the file.",
+        "a shared setting is not in effect on every node",
+        "It is suspended, or some nodes ignore it. Proxmox VE erases what it does not understand.",
     )
     CONFIG_REPLACED = (
         _WARNING,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.base.packages import install_advice, missing_programs
 from quorate.cfs.client import CfsError
 from quorate.firewall.compiler.guest_port import GuestPort
 from quorate.firewall.compiler.nft_text import Rendered
@@ -38,3 +39,11 @@ def load_port(host: Host, port: GuestPort) -> None:
             plan.remember_safe_texts()
     except CfsError as err:
         raise FirewallError(f"cannot read the firewall rules of '{port.name}': {err}") from err
+
+
+def check_loadable(host: Host, port: GuestPort) -> None:
+    """Raise FirewallError if the port has rules, and this node lacks nftables. Raises CfsError."""
+    if (missing := missing_programs(["nft"])) and not State(host.settings).stopped.exists():
+        plan = Planner(host).plan(Texts.read(host, [port]), None)
+        if plan.is_enabled and GUESTS in plan.tables:
+            raise FirewallError(f"the firewall of {port.nic} needs {install_advice(missing, host.node)}")

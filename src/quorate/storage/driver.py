@@ -229,6 +229,10 @@ class Driver(ABC):
     def info(self, volume: VolumeName) -> VolumeInfo:
         """Return format and sizes, also of an inactive volume; raise VolumeMissingError if there is none."""
 
+    def check_exists(self, volume: VolumeName) -> None:
+        """Raise what `info` does, but never activate the volume: another node may be using it."""
+        self.info(volume)
+
     @abstractmethod
     def is_open(self, volume: VolumeName) -> bool:
         """Return whether a process has the volume open; False if it does not exist."""

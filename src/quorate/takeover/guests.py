@@ -5,22 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from quorate.base.dataclass import dataclass
+from quorate.cfs.client import Guest
 from quorate.config import cpu_models, storage
 from quorate.config.availability import ha
 from quorate.config.fw.model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
-from quorate.doctor.checks.containers import config_findings
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.start_check import Checklist, Purpose
 from quorate.guests.lxc.config import options as container_options
+from quorate.guests.lxc.run.check import config_findings
 from quorate.guests.lxc.run.prerequisites import static_busybox
 from quorate.guests.qemu.cloudinit import cloud_init
 from quorate.guests.qemu.config.changes import coming
 from quorate.guests.qemu.config.drives import UNUSED, drives, nics, volumes
-from quorate.guests.qemu.disks import tpm
-from quorate.guests.qemu.disks.firmware import firmware_of, missing_file_error
-from quorate.guests.qemu.hardware.context import MAX_COUNT, CommandLineError, NodeFacts
+from quorate.guests.qemu.hardware.context import MAX_COUNT, NodeFacts
 from quorate.guests.qemu.hardware.machine_type import check_installed, parse_machine
-from quorate.guests.qemu.run.command import build
+from quorate.guests.qemu.run.check import check_hardware, check_packages
+from quorate.guests.start.prediction import Predictor
+from quorate.node.host import Host
 from quorate.storage.backends.table import DRIVERS
 from quorate.takeover.services import firewall_faults, is_firewall_enabled, unsupported_bridges
 from quorate.takeover.subject import Finding, Subject, blocker, warning
@@ -44,8 +46,31 @@ def local_guests(subject: Subject, kind: str) -> list[int]:
     return sorted(int(path.stem) for path in directory.glob("*.conf") if path.stem.isdecimal())
 
 
-def check_guests(subject: Subject) -> Iterator[Finding]:
-    """Yield the findings of each guest on this node. Raises OSError."""
+def check_guests(subject: Subject, target: Host | None = None) -> Iterator[Finding]:
+    """Yield the findings of each guest of the subject. Raises OSError, CfsError, StorageError.
+
+    ``target``: this node, if the guests are to move here. It then runs its start check for each. A host that
+    is converted in place has yet to get its QEMU and LXC, so only the parts without I/O apply there.
+    """
+    findings = [*_config_findings(subject, target.node if target else subject.node)]
+    findings += _start_findings(subject, target) if target else ()
+    order = {name: number for number, name in enumerate(dict.fromkeys(each.name for each in findings))}
+    return iter(sorted(dict.fromkeys(findings), key=lambda each: order[each.name]))
+
+
+def _start_findings(subject: Subject, target: Host) -> Iterator[Finding]:
+    predictor = Predictor(target)
+    for kind, label, name_key in (("lxc", "container", "hostname"), ("qemu", "VM", "name")):
+        for vmid in local_guests(subject, kind):
+            file = GuestFile(subject.read(path_of(subject.node, kind, vmid)), vmid)
+            file.current.values.pop("template", None)  # its clones need the same
+            name = _name(label, vmid, file.current.values.get(name_key))
+            result = predictor.check(vmid, Guest(subject.node, kind), file, Purpose.START)
+            yield from (blocker(name, each.text) for each in result.blockers)
+            yield from (warning(name, text) for text in (*result.notes, result.unknown) if text)
+
+
+def _config_findings(subject: Subject, node: str) -> Iterator[Finding]:
     models = cpu_models.parse_cpu_models(subject.read(cpu_models.PATH))
     shared = _Shared(
         subject,
@@ -53,12 +78,12 @@ def check_guests(subject: Subject) -> Iterator[Finding]:
             kvm=True,
             processors=MAX_COUNT,
             path_of="/{}".format,
-            name=subject.node,
+            name=node,
             qemu=subject.qemu,
             custom_cpu_models=lambda: models,
         ),
         storage.parse_storages(subject.read(storage.FILE)),
-        unsupported_bridges(subject),
+        unsupported_bridges(subject) if node == subject.node else {},
         ha.managed_resources(subject.read(ha.RESOURCES_FILE)),
         is_firewall_enabled(subject.read("firewall/cluster.fw")),
     )
@@ -74,7 +99,8 @@ def check_guests(subject: Subject) -> Iterator[Finding]:
         yield from _saved_states(subject, name, file)
         try:
             yield from _network(shared, vmid, name, conf)
-            yield from _helpers(subject, name, conf)
+            if any(drive.is_cloud_init for _, drive in drives(conf)):
+                cloud_init.kind_of(conf)
         except ValueError as err:
             if not any(str(err) in finding.problem for finding in found):
                 yield blocker(name, str(err))
@@ -107,25 +133,14 @@ def _container(shared: _Shared, vmid: int, file: GuestFile) -> Iterator[Finding]
 
 
 def _hardware(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:
-    """A build stops at the first refused option, so repeat it without that option to find the next one."""
-    rest = dict(conf)
-    for _ in range(len(conf) + 2):  # each round removes an option, or the machine version
-        try:
-            unused = build(vmid, rest, shared.node).unused
-        except CommandLineError as err:
-            yield blocker(name, str(err))
-            key = next((key for key in rest if f"'{key}'" in str(err)), None)
-            if key is None:
-                return
-            value = rest.pop(key)
-            if key == "machine" and "q35" in value and value != "q35":
-                rest[key] = "q35"  # its PCIe devices are not at fault
-        else:
-            if unused:
-                yield warning(name, f"settings without effect: {', '.join(unused)}")
-            if "args" in conf:
-                yield warning(name, "'args' is passed to Debian's QEMU, and was not checked")
-            return
+    checks = Checklist()
+    check_packages(checks, Host(settings=shared.subject.settings, node=shared.node.name), conf)
+    command = check_hardware(checks, vmid, dict(conf), shared.node)
+    yield from (blocker(name, each.text) for each in checks.result().blockers)
+    if command is not None and command.unused:
+        yield warning(name, f"settings without effect: {', '.join(command.unused)}")
+    if "args" in conf:
+        yield warning(name, "'args' is passed to Debian's QEMU, and was not checked")
 
 
 def _storages(shared: _Shared, name: str, sid: str, volids: Iterable[tuple[str, str]]) -> Iterator[Finding]:
@@ -168,14 +183,3 @@ def _network(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> 
             yield blocker(name, f"'net{number}' is on the {shared.bridges[nic.bridge]} '{nic.bridge}'")
     if is_filtered:
         yield from firewall_faults(shared.subject, name, f"firewall/{vmid}.fw", Level.GUEST)
-
-
-def _helpers(subject: Subject, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:
-    """Check what a start needs besides QEMU. Raises ValueError."""
-    firmware = firmware_of(conf)
-    if firmware is not None and not subject.settings.at(firmware.code).exists():
-        yield blocker(name, missing_file_error(firmware.code, subject.node))
-    if tpm.KEY in conf and not subject.settings.at(tpm.SETUP).exists():
-        yield blocker(name, "its TPM needs the packages 'swtpm' and 'swtpm-tools'")
-    if any(drive.is_cloud_init for _, drive in drives(conf)):
-        cloud_init.kind_of(conf)

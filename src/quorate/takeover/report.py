@@ -10,6 +10,7 @@ from typing import Final
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
+from quorate.node.host import Host
 from quorate.node.os_release import read_os_release
 from quorate.takeover.backups import check_moved_backups
 from quorate.takeover.guests import check_guests, local_guests
@@ -43,8 +44,9 @@ def check_host(
         advice = "name a member of this cluster" if only_guests else "run this on a Proxmox VE host"
         raise CheckError(f"'{directory}' does not exist: {advice}, while pve-cluster is running")
     subject = Subject(settings, node, qemu or _debian_qemu(settings))
-    others = check_moved_backups(subject, target or local_node()) if only_guests else check_services(subject)
-    findings = [*check_guests(subject), *others]
+    here = Host(settings=settings, node=target or local_node())
+    others = check_moved_backups(subject, here.node) if only_guests else check_services(subject)
+    findings = [*check_guests(subject, here if only_guests else None), *others]
     vms, containers = (len(local_guests(subject, kind)) for kind in ("qemu", "lxc"))
     version = ".".join(map(str, subject.qemu[:2]))
     print(f"Checked node '{node}' for QEMU {version} (VMs: {vms}, containers: {containers}).")

@@ -395,6 +395,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/replication/{id}": LOGGED_IN,
     "GET /nodes/{node}/replication/{id}/log": LOGGED_IN,  # the handler: the job's guest, or the node
     "POST /nodes/{node}/replication/{id}/schedule_now": LOGGED_IN,  # the handler: the job's guest
+    "GET /nodes/{node}/start-check": needs("/vms/100", "VM.Audit", "VM.PowerMgmt", "VM.Migrate"),
     "GET /nodes/{node}/lost-writes": LOGGED_IN,  # the handler: guests
     "POST /nodes/{node}/lost-writes": LOGGED_IN,  # the handler: both guests and the storage
     "POST /cluster/replication/{id}/accept-loss": LOGGED_IN,  # the handler: the job's guest

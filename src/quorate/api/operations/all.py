@@ -92,6 +92,7 @@ _MODULES: Final = {
     "nodes.network_trial": "nodes/*/management-bridge nodes/*/network-confirm",
     "nodes.guest.replication": "nodes/*/replication",
     "nodes.guest.lost_writes": "nodes/*/lost-writes",
+    "nodes.guest.start_check": "nodes/*/start-check",
     "nodes.storage.scan": "nodes/*/scan",
     "nodes.services": "nodes/*/services",
     "nodes.status": "nodes/*/report nodes/*/status",

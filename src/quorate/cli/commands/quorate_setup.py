@@ -10,17 +10,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from quorate.base.errors import ClusterError
+from quorate.base.errors import ClusterError, QuorateError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.framework.program import run_command_line
-from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.host.installed import qemu_version
 from quorate.hostsetup.installation import Installation
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release, web_interface_notice
 from quorate.node.host import Host
-from quorate.takeover.report import CheckError, check_host
+from quorate.takeover.report import check_host
 
 PACKAGED = Path("/usr/lib/quorate")
 """The Python environment of the Debian package."""
@@ -94,7 +93,7 @@ def _check(host: Host, qemu: tuple[int, ...] | None, other: str | None = None) -
         return 0 if check_host(host.settings, host.node, qemu) else 1
     except PermissionError as err:
         print(f"quorate-setup: unable to read '{err.filename}': run this as root", file=sys.stderr)
-    except (CheckError, GuestError, OSError) as err:
+    except (QuorateError, OSError) as err:
         print(f"quorate-setup: {err}", file=sys.stderr)
     return 2
 

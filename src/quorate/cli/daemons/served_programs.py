@@ -19,6 +19,7 @@ from quorate.forkserver.launcher import PROGRAMS
 _PRELOADED: Final = (
     "quorate.guests.lxc.run.launch",
     "quorate.guests.qemu.run.live_status",
+    "quorate.guests.start.prediction",
     "quorate.guests.workflows.container",
     "quorate.guests.workflows.virtual_machine",
 )

@@ -3,26 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
-from pathlib import Path
-from tempfile import NamedTemporaryFile
-from typing import Final
 
 from quorate.config.guest import DIRECTORIES, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
-from quorate.config.lines import decode, encode
+from quorate.config.lines import decode
+from quorate.doctor.checks.starts import start_troubles
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc.config import options
-from quorate.guests.lxc.config.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map
-from quorate.guests.lxc.config.lxc_config import NodeFacts, generate, raw_lines
-from quorate.guests.lxc.run import cgroups, network, prerequisites, stage
+from quorate.guests.lxc.config.idmap import IdMap, id_map
+from quorate.guests.lxc.run import cgroups, prerequisites
 from quorate.guests.lxc.run.runtime import running_containers
 from quorate.node.host import Host
-
-_LXC_INFO: Final = "/usr/bin/lxc-info"
 
 
 def check_containers(host: Host) -> list[Trouble]:
@@ -34,92 +27,27 @@ def check_containers(host: Host) -> list[Trouble]:
         for vmid in sorted(running - sections.keys())
     ]
     sections = {vmid: each for vmid, each in sections.items() if not is_true(each.values.get("template"))}
-    maps: dict[IdMap, list[int]] = {}
-    for vmid, section in sections.items():
-        with suppress(ValueError):  # reported below
-            maps.setdefault(id_map(section), []).append(vmid)
-        for problem in _start_problems(host, vmid, section):
-            troubles.append(
-                Trouble(
-                    Kind.CT_CANNOT_START, f"CT {vmid}: {problem}", (f"pct config {vmid}",), f"guest/{vmid}"
-                )
-            )
-    for ids, vmids in maps.items():
-        for problem in prerequisites.node_problems(host.settings, ids):
-            evidence = f"CT {', '.join(map(str, vmids))}: {problem}"
-            troubles.append(
-                Trouble(Kind.CT_CANNOT_START, evidence, tuple(re.findall(r"run '(.+)'", problem)))
-            )
+    maps: set[IdMap] = set()
+    for section in sections.values():
+        with suppress(ValueError):  # the start check reports it
+            maps.add(id_map(section))
+    troubles += start_troubles(host, "lxc", local_files(host))
     troubles += _shared_ids(host, list(maps))
     if running & sections.keys():
         troubles += _missing_confinement(host)
     return troubles
 
 
-def config_findings(vmid: int, section: KeyValues) -> list[str]:
-    """Return the warnings that a start would give on any node. Raises ValueError if it would be refused."""
-    conf = section.values
-    if options.ROOTFS not in conf:
-        raise ValueError(f"the container has no '{options.ROOTFS}'")
-    list(options.mount_points(conf))
-    list(options.devices(conf))
-    complete_node = NodeFacts(
-        directory="",
-        stage="",
-        helper="",
-        includes=frozenset(),
-        controllers=frozenset(("memory", "cpu")),
-        apparmor=3,
-        cpus="0",
-        links=dict.fromkeys(options.NICS, ""),
-    )
-    return generate(vmid, section, complete_node).warnings
-
-
 def local_configs(host: Host) -> Iterator[tuple[int, KeyValues]]:
     """Yield VMID and current section of this node's containers. Raises OSError."""
+    return ((vmid, file.current) for vmid, file in local_files(host))
+
+
+def local_files(host: Host) -> Iterator[tuple[int, GuestFile]]:
     for path in sorted((host.settings.mountpoint / "nodes" / host.node / DIRECTORIES["lxc"]).glob("*.conf")):
         if path.stem.isdecimal():
             with suppress(FileNotFoundError):  # it has just migrated
-                yield int(path.stem), GuestFile(decode(path.read_bytes()), int(path.stem)).current
-
-
-def _start_problems(host: Host, vmid: int, section: KeyValues) -> Iterator[str]:
-    conf, settings = section.values, host.settings
-    if conf.get("lock") in ("create", "destroyed"):
-        return
-    try:
-        config_findings(vmid, section)
-    except ValueError as err:
-        yield str(err)
-        return
-    yield from _rejected_lines(host, section)
-    checks: list[Callable[[], object]] = [partial(cgroups.controllers, settings)]
-    checks += (partial(network.check_nic, host, vmid, nic) for nic in options.nics(conf))
-    checks += (partial(stage.describe_device, settings, Path(), device) for device in options.devices(conf))
-    if "env" in options.section_values(section):
-        checks.append(partial(prerequisites.static_busybox, settings))
-    for check in checks:
-        try:
-            check()
-        except GuestError as err:
-            yield str(err)
-
-
-def _rejected_lines(host: Host, section: KeyValues) -> Iterator[str]:
-    """Ask LXC's own parser, since the valid keys depend on its version."""
-    # These are translated, or valid only after the generated lines
-    lines = [line for line in raw_lines(section) if not line[0].startswith((*ID_MAP_KEYS, "lxc.net."))]
-    if lines and host.settings.at(_LXC_INFO).exists() and not _is_accepted(host, lines):
-        for key in dict.fromkeys(line[0] for line in lines if not _is_accepted(host, [line])):
-            yield f"LXC does not accept its line '{key}': correct or remove it"
-
-
-def _is_accepted(host: Host, lines: list[tuple[str, str]]) -> bool:
-    with NamedTemporaryFile("wb", buffering=0) as file:
-        file.write(encode("".join(f"{key} = {value}\n" for key, value in lines)))
-        argv = [_LXC_INFO, "--name", "quorate-check", "--rcfile", file.name, "--state"]
-        return "Failed to load rcfile" not in host.run(argv, check=False).stderr
+                yield int(path.stem), GuestFile(decode(path.read_bytes()), int(path.stem))
 
 
 def _shared_ids(host: Host, maps: list[IdMap]) -> Iterator[Trouble]:

@@ -181,7 +181,8 @@ def _failover(facts: HaFacts) -> Iterator[Trouble]:
         guest
         for _, forecast in sorted(facts.forecasts.items())
         for guest in forecast.guests
-        if guest.cause in {"storage", "rules", "nodes", "master"} and resources[guest.sid].state == "started"
+        if guest.cause in {"storage", "rules", "nodes", "master", "start"}
+        and resources[guest.sid].state == "started"
     ]
     if down:
         evidence = _lines(f"{guest.sid} on {guest.node}: {guest.reason}" for guest in down)

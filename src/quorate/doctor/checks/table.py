@@ -9,6 +9,8 @@ from typing import Final
 from quorate.doctor.checks.acme import check_acme
 from quorate.doctor.checks.archives import check_archives
 from quorate.doctor.checks.backup import check_backups
+from quorate.doctor.checks.block.iscsi import check_iscsi
+from quorate.doctor.checks.block.pools import POOLS_SECONDS, check_pools
 from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
 from quorate.doctor.checks.container_volumes import check_container_volumes
 from quorate.doctor.checks.containers import check_containers
@@ -23,6 +25,7 @@ from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
+from quorate.doctor.checks.shared_settings import check_shared_settings
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.doctor.checks.updates import (
     APT_SECONDS,
@@ -34,6 +37,7 @@ from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_requirements
 from quorate.doctor.merges import check_merges
 from quorate.doctor.problems import Trouble
+from quorate.guests.start.prediction import GUEST_TIMEOUT
 from quorate.node.host import Host
 
 QUICK: Final = 10.0
@@ -57,12 +61,12 @@ class Check:
 
 
 CHECKS: Final = (
-    Check("the VMs' requirements", review_requirements),
+    Check("the VMs' requirements", review_requirements, timeout=GUEST_TIMEOUT + 5),
     Check("the template indexes", check_template_indexes, interval=RARE),
     Check("the VMs' layouts", review_layouts, interval=RARE),
     Check("the VMs' disk filters", check_filters),
     Check("the firewall", check_firewall, interval=REGULAR),
-    Check("the containers", check_containers),
+    Check("the containers", check_containers, timeout=GUEST_TIMEOUT + 5),
     Check("the containers' volumes", check_container_volumes),
     Check("backups", check_backups, interval=REGULAR),
     Check("the backup archives", check_archives, interval=REGULAR),
@@ -76,6 +80,7 @@ CHECKS: Final = (
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
     Check("merges of /etc/pve", check_merges, needs_mount=False, interval=REGULAR),
+    Check("shared settings", check_shared_settings, interval=REGULAR),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),
     Check("the served certificate", check_served_certificate, interval=REGULAR),
@@ -83,5 +88,7 @@ CHECKS: Final = (
     Check("pending restarts", check_restarts, interval=REGULAR),
     Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),
     Check("Ceph", diagnose, timeout=CEPH_SECONDS, interval=REGULAR),
+    Check("iSCSI paths", check_iscsi, interval=REGULAR),
+    Check("volume groups and pools", check_pools, timeout=POOLS_SECONDS),
     Check("LVM", check_lvm, needs_mount=False),
 )

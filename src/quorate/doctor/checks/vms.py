@@ -9,10 +9,10 @@ from typing import Final
 
 from quorate.config.guest import DIRECTORIES, GuestFile
 from quorate.config.lines import decode
+from quorate.doctor.checks.starts import start_troubles
 from quorate.doctor.facts import ACCEPTED_VOLUMES, VmFinding
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import Trouble
 from quorate.guests.qemu.config.audit import Finding, audit_config, stored_drives
-from quorate.guests.qemu.host.node_checks import node_problems
 from quorate.node.host import Host
 from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError
@@ -54,17 +54,8 @@ def review_images(host: Host) -> list[VmFinding]:
 
 
 def review_requirements(host: Host) -> list[Trouble]:
-    """List the VMs whose packages, hook script or CPUs this node lacks. Blocks on a hanging storage."""
-    return [
-        Trouble(
-            Kind.VM_CANNOT_START,
-            f"VM {vmid}: {problem}",
-            (f"qm set {vmid} --delete {key}  # to do without it",),
-            f"guest/{vmid}",
-        )
-        for vmid, file in local_configs(host)
-        for key, problem in node_problems(host, file.current.values)
-    ]
+    """List what would fail the next start of this node's VMs."""
+    return list(start_troubles(host, "qemu", local_configs(host)))
 
 
 def _reference(path: Path, volid: str, image_format: str) -> str | None:

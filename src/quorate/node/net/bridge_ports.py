@@ -14,10 +14,18 @@ from typing import Final, Self
 
 from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError
+from quorate.config.lines import decode
+from quorate.config.sections import SectionFile
 from quorate.node.host import Host
-from quorate.node.net.vlan_bridges import BridgeError, disable_ipv6, ensure_vlan_bridge, vlan_bridge_name
+from quorate.node.net.vlan_bridges import (
+    BridgeError,
+    disable_ipv6,
+    ensure_vlan_bridge,
+    find_uplinks,
+    vlan_bridge_name,
+)
 
-__all__ = ["BridgeError", "Port", "attach", "bridge_mtu", "check_port", "detach", "set_rate"]
+__all__ = ["BridgeError", "Port", "attach", "bridge_mtu", "check_port", "check_uplinks", "detach", "set_rate"]
 
 MAX_VLAN: Final = 4094
 NATIVE_VLAN: Final = 1
@@ -50,6 +58,11 @@ class Port:
 def bridge_mtu(host: Host, bridge: str) -> int:
     """Return the bridge's MTU. Raises BridgeError if there is no such bridge."""
     if "/" in bridge or not _sysfs(host, bridge, "bridge").is_dir():
+        if _is_vnet(host, bridge):
+            raise BridgeError(
+                f"'{bridge}' is an SDN VNet of Proxmox VE, which node '{host.node}' does not provide: run the"
+                " guest on a Proxmox VE node, or connect it to a bridge"
+            )
         raise BridgeError(
             f"bridge '{bridge}' does not exist on node '{host.node}': create it there, for example with"
             f" 'pvenode network bridge --name {bridge}'"
@@ -65,6 +78,12 @@ def check_port(host: Host, port: Port) -> None:
     bridge_mtu(host, port.bridge)
     if port.tag is not None and not _is_vlan_aware(host, port.bridge):
         vlan_bridge_name(port.bridge, port.tag)
+
+
+def check_uplinks(host: Host, port: Port) -> None:
+    """Raise BridgeError if the node uses the port's VLAN for something else. Raises CommandError."""
+    if port.tag is not None and not _is_vlan_aware(host, port.bridge):
+        find_uplinks(host, port.bridge, port.tag)
 
 
 def attach(host: Host, port: Port) -> None:
@@ -139,6 +158,13 @@ def _set_vlans(host: Host, port: Port) -> None:
     for first, last in trunks:
         host.run([*add, str(first) if first == last else f"{first}-{last}"])
     host.run([*add, str(native), "pvid", "untagged"])
+
+
+def _is_vnet(host: Host, name: str) -> bool:
+    with suppress(OSError):
+        text = decode((host.settings.mountpoint / "sdn/vnets.cfg").read_bytes())
+        return any(section.name == name for section in SectionFile(text))
+    return False
 
 
 def _high_mac(host: Host, name: str) -> str:

@@ -43,8 +43,7 @@ def ensure_vlan_bridge(host: Host, bridge: str, tag: int, mtu: int) -> str:
     name = vlan_bridge_name(bridge, tag)
     try:
         with local_lock(host, host.settings.at(LOCK)):
-            links: list[Link] = json.loads(host.run(["ip", "-json", "-details", "address"]).stdout)
-            uplinks = [(port, _vlan_device(links, port, tag, name)) for port in _uplinks(links, bridge)]
+            links, uplinks = find_uplinks(host, bridge, tag)
             if not any(link["ifname"] == name for link in links):
                 host.run(["ip", "link", "add", "name", name, "mtu", str(mtu), "type", "bridge"])
                 disable_ipv6(host, name)
@@ -55,6 +54,13 @@ def ensure_vlan_bridge(host: Host, bridge: str, tag: int, mtu: int) -> str:
     except (CommandError, ClusterError) as err:
         raise BridgeError(f"cannot set up VLAN {tag} on bridge '{bridge}': {err}") from err
     return name
+
+
+def find_uplinks(host: Host, bridge: str, tag: int) -> tuple[list[Link], list[tuple[Link, str | None]]]:
+    """Return all links, and the uplinks with their VLAN devices. Raises BridgeError, CommandError."""
+    links: list[Link] = json.loads(host.run(["ip", "-json", "-details", "address"]).stdout)
+    name = vlan_bridge_name(bridge, tag)
+    return links, [(port, _vlan_device(links, port, tag, name)) for port in _uplinks(links, bridge)]
 
 
 def disable_ipv6(host: Host, name: str) -> None:

@@ -34,7 +34,7 @@ def test_missing_volumes_and_sources_and_a_storage_without_rootdir_are_reported(
         "mp5": "no block device",
     }
     for trouble, (key, text) in zip(points, expected.items(), strict=True):
-        assert trouble.evidence.startswith(f"CT 100: {key}: ")
+        assert trouble.evidence.startswith(f"CT 100: unable to mount {key} ")
         assert text in trouble.evidence
     assert storage.evidence == "storage 'disks': CT 100"
     assert storage.commands == ("pvesm set disks --content images,rootdir",)

@@ -101,9 +101,9 @@ def test_audit_accepts_an_ordinary_vm():
 @pytest.fixture
 def doctor(tenants, monkeypatch):
     monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0))
-    need_pmxcfs = ("backups", "unused volumes")
+    need_a_node = ("backups", "unused volumes", "shared settings", "the VMs' requirements")
     monkeypatch.setattr(
-        examination, "CHECKS", [c for c in examination.CHECKS if c.subject not in need_pmxcfs]
+        examination, "CHECKS", [c for c in examination.CHECKS if c.subject not in need_a_node]
     )
     return lambda: tenants("GET", "/nodes/n1/doctor")
 

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
+from quorate.compat.start_steps import activate_volumes
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.run.control import activate_volumes
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean
 from tests.support.guests import vm_api

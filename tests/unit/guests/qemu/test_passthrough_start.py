@@ -4,13 +4,13 @@ import pytest
 
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
+from quorate.compat.start_steps import prepare_resources, reserve_devices
 from quorate.doctor.checks.passthrough import check_passthrough, preview_devices
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import config_lock
 from quorate.guests.qemu.hardware.context import NodeFacts
-from quorate.guests.qemu.host.host_resources import prepare_resources
 from quorate.guests.qemu.passthrough.assignment import Assignment, UsbTarget
-from quorate.guests.qemu.passthrough.lifecycle import attach_devices, reserve_devices
+from quorate.guests.qemu.passthrough.lifecycle import attach_devices
 from quorate.guests.qemu.passthrough.syntax import parse_virtiofs
 from quorate.guests.qemu.passthrough.virtiofs import C_DAEMON, RUST_DAEMON, daemon_command, find_daemon
 from quorate.guests.qemu.run.release import release_node, vms_with_records

@@ -6,8 +6,8 @@ from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import Drive, image_id, is_own_disk
 from quorate.guests.qemu.disks import volumes
+from quorate.guests.qemu.host.node_facts import machine_of
 from quorate.guests.qemu.run.command import command_line
-from quorate.guests.qemu.run.launch import machine_of
 from quorate.guests.qemu.state.saved_state import storage_for
 from quorate.node.host import Host
 from quorate.storage.location import RbdImage

@@ -69,6 +69,8 @@ def _result(guest: Mapping[str, Any]) -> str:
         return "DOWN"
     if guest.get("cause") == "master":
         return "UNCERTAIN"
+    if guest.get("cause") == "unknown":
+        return "UNKNOWN"
     return f"{'restarted on' if guest['outcome'] == 'restarted' else 'moved to'} {guest['target']}"
 
 

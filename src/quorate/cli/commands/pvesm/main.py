@@ -24,7 +24,7 @@ from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
 from quorate.base.durable import replacing
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
-from quorate.cfs.client import CfsError
+from quorate.cfs.client import Cfs, CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
 from quorate.cli.commands.pvesm.files import file_commands
 from quorate.cli.commands.pvesm.repositories import repository_commands, with_recovery_sheet
@@ -230,7 +230,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
 def _measured(settings: Settings) -> dict[str, Status]:
     """Measure the current usage of each storage; the API only returns the node's last measurement."""
     try:
-        text = decode((settings.mountpoint / FILE).read_bytes())
+        text = decode(Cfs(settings).read(FILE))
     except FileNotFoundError:
         text = ""
     return {status.storage.name: status for status in measure(settings, local_node(), parse_storages(text))}

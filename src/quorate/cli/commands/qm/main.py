@@ -24,6 +24,7 @@ from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import POWER_COMMANDS, own_command
 from quorate.cli.commands.qm.disks import disk_commands
+from quorate.cli.commands.qm.dry_run import remote_command, with_dry_run
 from quorate.cli.commands.qm.guest_agent import guest_commands
 from quorate.cli.commands.qm.show import show_commands
 from quorate.cli.commands.qm.terminal import console_commands
@@ -65,7 +66,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 }
 OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
 """Older aliases of ``disk`` subcommands."""
-NEWER: Final = ("importovf", "move_disk", "reconcile")
+NEWER: Final = ("importovf", "move_disk", "reconcile", "check-starts")
 """Commands that must not make the abbreviations of released ones ambiguous."""
 GROUPS: Final = (
     ("list", "create", "importovf", "destroy", "clone", "template"),
@@ -96,7 +97,7 @@ def build_tree(settings: Settings) -> CommandTree:
 
     own = (show_commands, console_commands, guest_commands, disk_commands, _own_commands)
     commands = [
-        replace(command, group=_group(command.name))
+        replace(with_dry_run(settings, "qemu", command), group=_group(command.name))
         for command in (
             *(
                 operation_command(settings, name, each, _BY_NAME[each.operation])
@@ -132,6 +133,7 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
             vmid=String(description="ID of the VM.", format="pve-vmid", optional=True),
         )
     )
+    yield remote_command(settings)
     yield own_command(settings, "nbdstop", "Used by migrations - do not use manually.", _stop_nbd)
     text = String(description="Whether it was so: 0 or 1.", pattern="[01]?")
     yield own_command(

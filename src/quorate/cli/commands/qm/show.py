@@ -22,8 +22,8 @@ from quorate.cli.framework.snapshot_tree import print_snapshot_tree
 from quorate.doctor.checks.passthrough import preview_devices
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.host.node_facts import machine_of
 from quorate.guests.qemu.run.command import build, pretty
-from quorate.guests.qemu.run.launch import machine_of
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.state.saved_state import SavedState
 from quorate.node.host import Host

@@ -31,7 +31,7 @@ from quorate.guests.lxc.jail.mount_calls import Attribute
 from quorate.guests.lxc.jail.tree_walk import open_directory
 from quorate.node.host import Host
 from quorate.storage.location import File
-from quorate.storage.names import StorageError, guest_of, parse_volume_id
+from quorate.storage.names import StorageError, VolumeName, guest_of, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.tools import run_tool
 from quorate.storage.traits import traits_of
@@ -78,6 +78,14 @@ def open_mount(
         yield mount
 
 
+def check_mountable(volume: VolumeName) -> None:
+    """Raise ValueError unless a container can mount this kind of volume."""
+    if volume.content != "images" or volume.format not in ("raw", "subvol"):
+        raise ValueError(
+            "containers need raw volumes or subvolumes: a VM's image or a file cannot be mounted"
+        )
+
+
 def _open(
     host: Host, vmid: int, point: MountPoint, ids: IdMap | None, snapshot: str | None, what: str
 ) -> Mount:
@@ -91,10 +99,7 @@ def _open(
     storages, volid = Storages(host), point.volume
     storage, name = parse_volume_id(volid)
     volume = storages.driver(storage).parse_name(name)
-    if volume.content != "images" or volume.format not in ("raw", "subvol"):
-        raise ValueError(
-            "containers need raw volumes or subvolumes: a VM's image or a file cannot be mounted"
-        )
+    check_mountable(volume)
     if snapshot is not None:
         storages.check_snapshots(volid)
         if (source := storages.snapshot_file_system(volid, snapshot)) is not None:

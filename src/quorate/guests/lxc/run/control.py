@@ -80,12 +80,15 @@ def startable_config(config: ConfigStore, *, unattended: bool = False) -> GuestF
     before_start(config.host, config.vmid, "lxc", file)
     if PENDING["lxc"] not in file and all("hwaddr=" in values[key] for key in values if key in NICS):
         return file
-    from quorate.guests.lxc.run import cleanup  # most starts need no storage code in this process
+    from quorate.guests.core.start_probe import Survey  # most starts need no storage code in this process
+    from quorate.guests.lxc.run import check, cleanup
 
-    if unattended:
-        cleanup.try_apply_pending(config)
-    else:
+    if not unattended:
         cleanup.apply_pending(config, file)
+    elif objection := check.objection_to_pending(Survey(config.host), config.vmid, file):
+        config.host.out.warning(objection)
+    else:
+        cleanup.try_apply_pending(config)
     return config.read()
 
 

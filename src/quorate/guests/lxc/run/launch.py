@@ -6,7 +6,6 @@ The volumes are mounted in a mount namespace of this process, so they are unmoun
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -18,17 +17,17 @@ from quorate.forkserver.execution import exec_in_caller
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import setup
 from quorate.guests.lxc.config import limits, options
-from quorate.guests.lxc.config.idmap import FIRST_HOST_ID, IdMap, id_map
-from quorate.guests.lxc.config.lxc_config import INCLUDES, LxcConfig, NodeFacts, check_section, generate
+from quorate.guests.lxc.config.idmap import FIRST_HOST_ID, IdMap
+from quorate.guests.lxc.config.lxc_config import INCLUDES, LxcConfig, NodeFacts, generate
 from quorate.guests.lxc.config.options import Device
 from quorate.guests.lxc.disks import mounts
 from quorate.guests.lxc.disks.volumes import failing, is_tree
 from quorate.guests.lxc.jail import namespaces
 from quorate.guests.lxc.run import cgroups, network, output_log, paths, stage
-from quorate.guests.lxc.run.prerequisites import apparmor_version, has_lxcfs, node_problems
+from quorate.guests.lxc.run.check import Plan, plan_start
+from quorate.guests.lxc.run.prerequisites import apparmor_version, has_lxcfs
 from quorate.guests.lxc.run.runtime import RunFiles
 from quorate.node.host import Host
-from quorate.storage.names import parse_volume_id
 from quorate.storage.storages import Storages
 
 LXC_START: Final = "/usr/bin/lxc-start"
@@ -41,7 +40,7 @@ def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: boo
     """
     files = RunFiles(host.settings, vmid)
     with failing():
-        config = _prepare(host, vmid, section, helper)
+        config = _prepare(host, plan_start(host, vmid, section), helper)
         for warning in config.warnings:
             host.out.warning(warning)
         # The script pve-container needs the exit status of init, which LXC logs as INFO
@@ -54,19 +53,16 @@ def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: boo
         exec_in_caller(argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})
 
 
-def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfig:
-    settings, conf, ids = host.settings, options.section_values(section), id_map(section)
-    staging = RunFiles(settings, vmid).stage
-    check_section(section)
-    if problems := list(node_problems(settings, ids)):
-        raise GuestError("; ".join(problems))
-    controllers = cgroups.controllers(settings)
-    nics, wanted_devices = list(options.nics(conf)), list(options.devices(conf))
-    for nic in nics:
-        network.check_nic(host, vmid, nic)
+def _prepare(host: Host, plan: Plan, helper: str) -> LxcConfig:
+    settings, vmid, section, ids = host.settings, plan.vmid, plan.section, plan.ids
+    conf, staging, wanted_devices = (
+        options.section_values(section),
+        RunFiles(settings, vmid).stage,
+        [*plan.devices],
+    )
     cgroups.remove_leftovers(host, vmid)
     network.delete_veths(host, vmid)
-    _activate_storages(host, conf)
+    _mount_datasets(host, plan)
     directory = _make_directory(host, vmid, ids)
 
     namespaces.unshare_mounts()
@@ -76,7 +72,7 @@ def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfi
         _check_meant_to_be_privileged(paths.rootfs(settings, vmid))
     wanted_devices += (  # the quota tools look for the device of each mount
         Device(key=point.key, path=str(block_devices[point.key]), mode=0o600, deny_write=True)
-        for point in options.mount_points(conf)
+        for point in plan.mount_points
         if point.quota and not ids and point.key in block_devices
     )
     devices = [stage.create_device(settings, staging, device, ids) for device in wanted_devices]
@@ -87,12 +83,12 @@ def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfi
         stage=str(staging),
         helper=helper,
         includes=frozenset(path.name for path in settings.at(INCLUDES).iterdir()),
-        controllers=controllers,
+        controllers=plan.controllers,
         has_swap_limit=settings.at(f"{cgroups.ROOT}/init.scope/memory.swap.max").exists(),
         apparmor=apparmor_version(settings),
         cpus=cgroups.choose_cpus(settings, vmid, cores) if cores else "",
         systemd=detected.systemd if detected else None,
-        links={nic.key: network.create_veth(host, vmid, nic) for nic in nics},
+        links={nic.key: network.create_veth(host, vmid, nic) for nic in plan.nics},
         devices=devices,
         console_log=_start_log(host, vmid),
         console_log_size=output_log.MAX_BYTES,
@@ -121,13 +117,11 @@ def _check_meant_to_be_privileged(root: Path) -> None:
         )
 
 
-def _activate_storages(host: Host, conf: Mapping[str, str]) -> None:
+def _mount_datasets(host: Host, plan: Plan) -> None:
     """A storage's own mounts belong in the node's namespace, so they come before the private one."""
-    storages = Storages(host)
-    for volid in filter(None, (point.volid for point in options.mount_points(conf))):
-        storages.activate(parse_volume_id(volid).storage)
+    for volid in filter(None, (point.volid for point in plan.mount_points)):
         if is_tree(host, volid):
-            storages.map_volume(volid)
+            Storages(host).map_volume(volid)
 
 
 def _make_directory(host: Host, vmid: int, ids: IdMap) -> Path:

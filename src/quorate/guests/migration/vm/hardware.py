@@ -13,7 +13,7 @@ from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.vm.processors import QEMU
 from quorate.guests.qemu.hardware.context import Layout
 from quorate.guests.qemu.hardware.layout import is_legacy_machine
-from quorate.guests.qemu.run.launch import machine_of
+from quorate.guests.qemu.host.node_facts import machine_of
 from quorate.guests.qemu.run.running import running_argv
 from quorate.node.host import Host
 from quorate.schema.properties import properties

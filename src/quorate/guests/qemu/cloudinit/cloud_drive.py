@@ -87,6 +87,11 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     return [*own]
 
 
+def check_data(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """Generate what `write` would, without touching the volume. Raises StorageError, ValueError."""
+    disc(conf, surroundings(host, vmid, conf))
+
+
 def write_if_missing(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
     """`write`, but only if a volume is missing: a guest that resumes may have read the old data halfway."""
     try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -41,16 +40,6 @@ def read_custom_models(host: Host) -> dict[str, cpu_models.CustomModel]:
         return {}
     except (CfsError, OSError) as err:
         raise GuestError(f"unable to read the custom CPU models: {err}") from err
-
-
-def affinity_prefix(host: Host, conf: Mapping[str, str]) -> list[str]:
-    """Return the command that binds QEMU and its threads to the CPUs in ``affinity``. Raises GuestError."""
-    if "affinity" not in conf:
-        return []
-    usable, absent = affinity_cpus(host, conf["affinity"])
-    if absent:
-        host.out.warning(f"'affinity': node '{host.node}' has no CPU {absent}; the VM runs on {usable}")
-    return ["taskset", "--cpu-list", usable]
 
 
 def affinity_cpus(host: Host, text: str) -> tuple[str, str]:

@@ -2,27 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 
-from quorate.guests.qemu.hardware.context import Layout, NodeFacts, Vm
-from quorate.guests.qemu.hardware.layout import is_legacy_machine
+from quorate.guests.qemu.hardware.context import Layout, Vm
 from quorate.guests.qemu.hardware.memory import backends
 from quorate.guests.qemu.hardware.peripherals import shared_file
 from quorate.guests.qemu.host import hugepages, shared_memory
-from quorate.guests.qemu.passthrough.lifecycle import reserve_devices
 from quorate.node.host import Host
-
-
-def prepare_resources(host: Host, vmid: int, conf: Mapping[str, str], facts: NodeFacts) -> NodeFacts:
-    """Acquire what the config needs before QEMU starts; return the facts with what was acquired.
-
-    Hold the VM's lock. Raises GuestError; the caller then runs `release.release_node`.
-    """
-    if facts.resumes and facts.machine and is_legacy_machine(facts.machine):
-        return facts  # that version ran the guest without the node's devices, so its state has none
-    return replace(facts, devices=reserve_devices(host, vmid, conf))
 
 
 @contextmanager

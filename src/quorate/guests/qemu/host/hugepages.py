@@ -17,6 +17,7 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.records import Record
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.start_check import UndecidedError
 from quorate.guests.qemu.hardware.memory import Backend, hugetlbfs
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.host import Host
@@ -25,6 +26,8 @@ from quorate.node.locks import local_lock
 RECORD: Final = "hugepages"
 """Suffix of the runtime file with the number of pages that each pool has grown by."""
 LOCK: Final = "/var/lock/qemu-server/hugepages.lock"
+MAX_COMPACTED: Final = 2
+"""MiB; a running kernel can assemble pages of this size, but rarely larger ones."""
 LOCK_TIMEOUT: Final = 300.0
 """Seconds; another VM holds the lock while QEMU touches all its memory."""
 
@@ -56,6 +59,22 @@ def reserved(host: Host, vmid: int, backends: Iterable[Backend], *, keep: bool =
         undo.pop_all()
 
 
+def check_available(host: Host, backends: Iterable[Backend]) -> None:
+    """Predict `reserved`. Raises GuestError; UndecidedError if it depends on the memory's fragmentation."""
+    for (size, node), pages in _needed_pages(backends).items():
+        name, where = _find_pool(host, size, node)
+        if (missing := pages - _available(host.settings.at(name))) <= 0:
+            continue
+        text = f"{where} has only {pages - missing} of the {pages} huge pages of {size} MiB that the VM needs"
+        free = host.settings.at("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0]
+        if missing * size * 1024 > int(free):
+            raise GuestError(f"{text}, and too little free memory for the rest")
+        if size > MAX_COMPACTED:
+            raise UndecidedError(
+                f"{text}: reserve them with the kernel parameters 'hugepagesz={size}M hugepages=N'"
+            )
+
+
 def release(host: Host, vmid: int) -> None:
     """Shrink the pools by what they grew for a VM that has exited. A failure is a warning."""
     if not RuntimeFiles(host.settings, vmid).path(RECORD).exists():
@@ -80,13 +99,20 @@ def _needed_pages(backends: Iterable[Backend]) -> dict[tuple[int, int | None], i
     return {**bound, **total}
 
 
-def _grow(host: Host, size: int, node: int | None, pages: int, grown: Counter[str]) -> None:
+def _find_pool(host: Host, size: int, node: int | None) -> tuple[str, str]:
+    """Return the pool's directory, and how messages name its place."""
     parent = "/sys/kernel/mm" if node is None else f"/sys/devices/system/node/node{node}"
     name = f"{parent}/hugepages/hugepages-{size * 1024}kB"
     pool = host.settings.at(name)
     where = f"node '{host.node}'" if node is None else f"NUMA node {node} of '{host.node}'"
     if not pool.is_dir():
         raise GuestError(f"{where} has no huge pages of {size} MiB: '{name}' does not exist")
+    return name, where
+
+
+def _grow(host: Host, size: int, node: int | None, pages: int, grown: Counter[str]) -> None:
+    name, where = _find_pool(host, size, node)
+    pool = host.settings.at(name)
     if (missing := pages - _available(pool)) <= 0:
         return
     before = _persistent(pool)

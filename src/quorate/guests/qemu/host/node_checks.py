@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.cpu import custom_model, flags_of
 from quorate.guests.qemu.hardware.cpu_models import COMMON_FLAGS, custom_name, flag_name
 from quorate.guests.qemu.host import capabilities
 from quorate.guests.qemu.host.cpus import affinity_cpus, read_custom_models
 from quorate.guests.qemu.host.installed import PROGRAM
-from quorate.guests.qemu.host.required_packages import missing_packages
 from quorate.guests.qemu.run import hooks
 from quorate.node.host import Host
 from quorate.schema.properties import properties
@@ -27,16 +24,6 @@ def check_on_node(host: Host, key: str, text: str, *, activate: bool = True) -> 
         affinity_cpus(host, text)
     elif key == hooks.KEY:
         hooks.script_command(host, text, activate=activate)
-
-
-def node_problems(host: Host, conf: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield each option that keeps the VM from starting here, with the reason. Changes nothing."""
-    yield from missing_packages(conf, host.node)
-    for key, text in conf.items():
-        try:
-            check_on_node(host, key, text, activate=False)
-        except GuestError as err:
-            yield key, str(err)
 
 
 def _check_cpu(host: Host, text: str) -> None:

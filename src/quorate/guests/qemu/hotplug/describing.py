@@ -22,13 +22,13 @@ from quorate.guests.qemu.hardware.items import (
     Object,
 )
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
+from quorate.guests.qemu.host.node_facts import is_safe_for_io_uring
 from quorate.guests.qemu.hotplug.parts import Hardware, Kind, Part
 from quorate.guests.qemu.hotplug.plan import Conf, Describe
 from quorate.guests.qemu.passthrough.assignment import Assignment, UsbTarget
 from quorate.guests.qemu.passthrough.selection import locate_usb
 from quorate.guests.qemu.qmp.monitor import Monitor
 from quorate.guests.qemu.run.command import describe, items
-from quorate.guests.qemu.run.launch import is_safe_for_io_uring
 from quorate.guests.qemu.run.running import running_facts, running_mtus
 from quorate.node.host import Host
 from quorate.schema.properties import properties

@@ -16,8 +16,9 @@ from quorate.guests.qemu.hotplug.engine import StepError
 from quorate.guests.qemu.hotplug.parts import Kind, Part
 from quorate.guests.qemu.hotplug.plan import CPU_SHARE, THROTTLING, Conf, Step
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.run.check import processor_share
 from quorate.guests.qemu.run.command import memory_of
-from quorate.guests.qemu.run.launch import SCOPE_SECONDS, has_systemd, processor_share
+from quorate.guests.qemu.run.launch import SCOPE_SECONDS, has_systemd
 from quorate.node.host import Host
 from quorate.node.net.bridge_ports import Port, attach, set_rate
 

@@ -16,7 +16,7 @@ from quorate.guests.qemu.passthrough.reservations import (
     reserved_by_others,
     write_record,
 )
-from quorate.guests.qemu.passthrough.selection import option_errors, select_directory, select_pci, select_usb
+from quorate.guests.qemu.passthrough.selection import option_errors, select_pci
 from quorate.guests.qemu.passthrough.syntax import RECORD, device_options, parse_hostpci, parse_virtiofs
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.node import pci
@@ -24,23 +24,6 @@ from quorate.node.host import Host
 from quorate.node.sysfs import DeviceError
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
-
-
-def reserve_devices(host: Host, vmid: int, conf: Mapping[str, str]) -> Assignment:
-    """Check all of the VM's devices, and reserve the PCI ones. No driver is detached yet.
-
-    Call `release_devices` if this or the start fails.
-    """
-    release_devices(host, vmid)  # of a run that was not cleaned up
-    boot_order = split_list(properties(conf.get("boot", ""), "legacy").get("order", ""))
-    usb = {
-        key: select_usb(host, vmid, key, value, to_boot=key in boot_order)
-        for _, key, value in device_options(conf, Kind.USB)
-    }
-    directories = {
-        key: str(select_directory(host, key, value)) for _, key, value in device_options(conf, Kind.DIRECTORY)
-    }
-    return Assignment(_reserve_pci(host, vmid, conf), usb, directories)
 
 
 def attach_devices(host: Host, vmid: int, conf: Mapping[str, str], assignment: Assignment) -> None:
@@ -97,7 +80,12 @@ def pci_options(conf: Mapping[str, str]) -> list[tuple[str, str]]:
     return sorted(options, key=lambda option: "mapping" in properties(option[1], "host"))
 
 
-def _reserve_pci(host: Host, vmid: int, conf: Mapping[str, str]) -> dict[str, PciTarget]:
+def boots_from(conf: Mapping[str, str], key: str) -> bool:
+    return key in split_list(properties(conf.get("boot", ""), "legacy").get("order", ""))
+
+
+def reserve_pci(host: Host, vmid: int, conf: Mapping[str, str]) -> dict[str, PciTarget]:
+    """Choose and reserve the VM's PCI devices. Call `release_devices` if this or the start fails."""
     targets: dict[str, PciTarget] = {}
     if not (options := pci_options(conf)):
         return targets

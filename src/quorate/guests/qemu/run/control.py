@@ -11,6 +11,7 @@ import syslog
 import time
 import uuid
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final, TypeVar
 
 from quorate.base.errors import raising
@@ -29,13 +30,13 @@ from quorate.guests.qemu.config.configuration import (
     read_config,
     write_config,
 )
-from quorate.guests.qemu.config.drives import drives
 from quorate.guests.qemu.disks.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
 from quorate.guests.qemu.run import hooks
 from quorate.guests.qemu.run.announce import announce
+from quorate.guests.qemu.run.check import plan_start
 from quorate.guests.qemu.run.command import agent_enabled
-from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.launch import launch_plan
 from quorate.guests.qemu.run.release import release_node
 from quorate.guests.qemu.run.run_control import (
     AGENT_SECONDS as AGENT_SECONDS,
@@ -49,6 +50,7 @@ from quorate.guests.qemu.run.run_control import (
 )
 from quorate.guests.qemu.run.running_guests import active_vms, require_stopped_elsewhere
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.run.start_request import boot_request, resume_request
 from quorate.guests.qemu.run.termination import (
     CLEAN_UP_SECONDS as CLEAN_UP_SECONDS,
     SHUTDOWN_SECONDS as SHUTDOWN_SECONDS,
@@ -60,11 +62,9 @@ from quorate.guests.qemu.run.termination import (
     kill_process,
     with_pending as with_pending,
 )
-from quorate.guests.qemu.run.unattended import can_apply_pending, without_missing_isos
+from quorate.guests.qemu.run.unattended import can_apply_pending
 from quorate.guests.qemu.state.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, VolumeMissingError
-from quorate.storage.storages import Storages
 
 POLL_SECONDS: Final = 1.0
 
@@ -117,16 +117,14 @@ def start(
                 write_config(host, vmid, file)
         conf: Mapping[str, str] = {**file.current.values, **({"freeze": "1"} if paused else {})}
         with hooks.starting(host, vmid, conf):
-            if unattended and state is None:
-                conf = without_missing_isos(host, conf)
-            activate_volumes(host, conf)
             if state is None:
-                cloud_drive.write(host, vmid, conf)
-                pid = launch(host, vmid, conf, machine=machine, cpu=cpu, seconds=seconds)
+                request = boot_request(vmid, conf, unattended=unattended)
+                plan = plan_start(host, replace(request, machine=machine, cpu=cpu))
+                cloud_drive.write(host, vmid, plan.conf)
+                pid = launch_plan(host, plan, seconds)
                 apply_runtime_options(host, vmid, conf)
                 free_volumes(host, _forget_state(host, vmid, file))
             else:
-                cloud_drive.write_if_missing(host, vmid, conf)
                 pid = _load(host, vmid, file, state)
             announce(host, vmid, conf, "prelaunch" if paused else "running")
     syslog.syslog(syslog.LOG_INFO, f"VM {vmid} started with PID {pid}.")
@@ -186,6 +184,8 @@ def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
     text = " - to start the VM without it, run 'qm unlock' first" if "lock" in file.current.values else ""
     try:
         conf = dict(file.current.values)
+        plan_start(host, resume_request(vmid, conf, state))
+        cloud_drive.write_if_missing(host, vmid, conf)
         pid = load(host, vmid, conf, state, lambda: past.extend(_forget_state(host, vmid, file)))
     except GuestError as err:
         end_process(host, vmid)
@@ -207,19 +207,6 @@ def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
         conf.pop(key, None)
     write_config(host, vmid, file)
     return [] if any(file[name].values.get("vmstate") == volume for name in file) else [volume]
-
-
-def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
-    """Check that every disk exists; `launch` activates them. A cloud-init volume is created if missing."""
-    storages = Storages(host)
-    with raising(GuestError, StorageError, ValueError):
-        for key, drive in drives(conf):
-            if drive.volume is not None and not drive.is_cloud_init:
-                try:
-                    storages.info(drive.volume)
-                except VolumeMissingError as err:
-                    advice = f": upload it, or empty the drive with 'qm set VMID --{key} none,media=cdrom'"
-                    raise GuestError(f"'{key}': {err}{advice if drive.content == 'iso' else ''}") from err
 
 
 def stop(

@@ -1,4 +1,4 @@
-"""Launches QEMU for a VM of this node.
+"""The second half of a VM's start: launches QEMU with what `check` has resolved.
 
 Each VM has a cgroup of its own below ``qemu.slice``, so that it outlives the service or the session that
 started it.
@@ -16,42 +16,32 @@ from typing import Final
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.process.units import in_vm_scope, is_systemd_running
-from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.config.drives import DISKS, drive_of, nics
+from quorate.guests.qemu.config.drives import nics
 from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
-from quorate.guests.qemu.disks.firmware import KEY, firmware_of, missing_file_error
+from quorate.guests.qemu.disks.firmware import KEY, firmware_of
 from quorate.guests.qemu.disks.image_locks import excused_locks
 from quorate.guests.qemu.disks.tpm_process import release_tpm, start_tpm, stop_tpm
-from quorate.guests.qemu.disks.volume_access import Protocol, VolumeAccess
 from quorate.guests.qemu.disks.volumes import activate_volumes
-from quorate.guests.qemu.hardware.context import Layout
-from quorate.guests.qemu.host.cpus import affinity_prefix, with_cpu_facts
-from quorate.guests.qemu.host.host_resources import prepare_resources, provided_memory
-from quorate.guests.qemu.host.installed import qemu_version
-from quorate.guests.qemu.host.kvm import kvm_works
-from quorate.guests.qemu.passthrough.lifecycle import attach_devices
+from quorate.guests.qemu.host.host_resources import provided_memory
+from quorate.guests.qemu.host.node_facts import is_safe_for_io_uring
+from quorate.guests.qemu.passthrough.lifecycle import attach_devices, reserve_pci
+from quorate.guests.qemu.run.check import Plan, Request, plan_start
 from quorate.guests.qemu.run.command import (
     CommandLineError,
-    Machine,
     build,
     describe,
     memory_of,
-    uses_kvm,
     without_locking,
 )
 from quorate.guests.qemu.run.release import release_node
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles, running_pid
-from quorate.guests.qemu.run.taps import check_taps, connect_taps
+from quorate.guests.qemu.run.taps import connect_taps
 from quorate.guests.qemu.run.termination import kill_process
 from quorate.guests.qemu.write_tracking.hooks import tracked_start
 from quorate.node.host import Host
-from quorate.node.net.bridge_ports import BridgeError, bridge_mtu
-from quorate.storage.driver import Feature
-from quorate.storage.location import BlockDevice, File, RbdImage
 from quorate.storage.names import StorageError
-from quorate.storage.storages import Storages
 
 START_SECONDS: Final = 30.0
 """Extended for large memory and for each NIC."""
@@ -64,30 +54,6 @@ STOP_UNIT: Final = "pve-guests-stop.service"
 CLEANUP_UNIT: Final = "pve-guests-cleanup.service"
 """Does the same for the guests that are left after HA has stopped."""
 POLL_SECONDS: Final = 0.1
-MAX_SECTOR_SIZE: Final = 4096
-"""QEMU rounds requests up to the sector size of the storage."""
-MAX_WEIGHT: Final = 10_000
-"""The kernel's; the original's older scale goes higher."""
-
-
-def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None) -> Machine:
-    """Describe what this node offers. ``machine``, ``cpu``: as the source of a migration runs it."""
-    storages = Storages(host)
-    facts = Machine(
-        kvm=kvm_works(host.settings.at("/dev/kvm")),
-        processors=os.cpu_count() or 1,
-        path_of=storages.path,
-        supports_io_uring=storages.supports_io_uring,
-        access_of=partial(_access, storages),
-        is_padded=partial(_is_padded, storages),
-        vhost=host.settings.at("/dev/vhost-net").exists(),
-        machine=machine,
-        cpu=cpu,
-        name=host.node,
-        qemu=qemu_version(host),
-        bridge_mtu=partial(_bridge_mtu, host),
-    )
-    return with_cpu_facts(host, facts)
 
 
 def launch(
@@ -110,46 +76,51 @@ def launch(
     """
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
+    request = Request(vmid=vmid, conf=conf, machine=machine, cpu=cpu, incoming=incoming)
+    return launch_plan(host, plan_start(host, request), seconds, unlocked if standby else None)
+
+
+def launch_plan(
+    host: Host, plan: Plan, seconds: float | None = None, unlocked: Collection[str] | None = None
+) -> int:
+    """Like `launch`, for a start that was checked. ``unlocked``: None unless it is a migration's target."""
+    vmid, conf, devices = plan.vmid, plan.conf, plan.node.devices
     invalidate_stopped_views(host.settings, vmid)
-    is_held = incoming is not None
-    with tracked_start(host, vmid, conf, is_held=is_held, standby=standby) as pause, ExitStack() as undo:
+    tracking = tracked_start(
+        host, vmid, conf, is_held=plan.incoming is not None, standby=unlocked is not None
+    )
+    with tracking as pause, ExitStack() as undo:
         activate_volumes(host, vmid, conf)
         undo.callback(release_node, host, vmid)
-        offered = replace(machine_of(host, machine=machine, cpu=cpu), resumes=incoming is not None)
-        offered = prepare_resources(host, vmid, conf, offered)
-        pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None, pause)
+        if devices.pci:  # chosen again under the lock, since another VM may be starting
+            devices = replace(devices, pci=reserve_pci(host, vmid, conf))
+        node = replace(plan.node, devices=devices, supports_io_uring=partial(is_safe_for_io_uring, host))
+        pid = _start(host, replace(plan, node=node), seconds, unlocked, pause)
         undo.pop_all()
     return pid
 
 
 def _start(
     host: Host,
-    vmid: int,
-    conf: Mapping[str, str],
-    offered: Machine,
-    incoming: str | None,
+    plan: Plan,
     seconds: float | None,
     unlocked: Collection[str] | None,
     more_arguments: Sequence[str],
 ) -> int:
-    """``unlocked``: None unless the process is the target of a migration."""
-    with raising(GuestError, CommandLineError, StorageError, ValueError):
-        offered = replace(offered, supports_io_uring=partial(is_safe_for_io_uring, host))
+    vmid, conf, offered, incoming = plan.vmid, plan.conf, plan.node, plan.incoming
+    with raising(GuestError, CommandLineError, StorageError):
         command = build(vmid, conf, offered, incoming=incoming)
-        if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
-            host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
-        for note in command.notes:
-            host.out.line(note)
-        if incoming is None and command.layout is Layout.STANDARD:
-            _check_content(host, conf)
-        share = processor_share(conf)
-        bridges = {number: nic for number, nic in nics(conf) if nic.bridge is not None}
-        usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
-        usual *= PINNING_FACTOR if offered.devices.pci else 1
-    check_taps(host, vmid, conf)
-    _check_firmware(host, conf)
+    if not offered.kvm and conf.get("kvm") is None:
+        host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
+    for note in command.notes:
+        host.out.line(note)
+    if firmware_of(conf) is not None and KEY not in conf:
+        host.out.warning(f"no {KEY}: what the guest changes in its UEFI settings is lost when the VM ends")
+    taps = sum(nic.bridge is not None for _, nic in nics(conf))
+    usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * taps
+    usual *= PINNING_FACTOR if offered.devices.pci else 1
     words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
-    words = [*words, *more_arguments]
+    words = [*(["taskset", "--cpu-list", plan.cpus] if plan.cpus else []), *words, *more_arguments]
     _arm_shutdown(host)
     stop_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()
@@ -160,7 +131,7 @@ def _start(
         start_tpm(host, vmid, conf, partial(_run, host), is_new=incoming is None)
         attach_devices(host, vmid, conf, offered.devices)
         with provided_memory(host, describe(vmid, conf, offered)):
-            result = _run(host, str(vmid), [*affinity_prefix(host, conf), *words], seconds or usual, share)
+            result = _run(host, str(vmid), words, seconds or usual, plan.unit_properties)
         if result.stderr.strip():
             host.out.error(result.stderr.strip())
         pid = running_pid(host.settings, vmid)
@@ -179,70 +150,10 @@ def _start(
     return pid
 
 
-def _check_content(host: Host, conf: Mapping[str, str]) -> None:
-    storages = Storages(host)
-    for key, drive in ((key, drive_of(key, conf[key])) for key in DISKS if key in conf):
-        storage = drive.file.partition(":")[0]
-        if drive.content == "images" and "images" not in storages.storage(storage).contents:
-            raise GuestError(
-                f"'{key}': storage '{storage}' does not support content-type 'images': add it to the"
-                " storage's content, or move the disk"
-            )
-
-
-def _bridge_mtu(host: Host, bridge: str) -> int | None:
-    try:
-        return bridge_mtu(host, bridge)
-    except BridgeError:
-        return None  # check_taps refuses the start; 'qm showcmd' works without the bridge
-
-
-def _access(storages: Storages, volid: str) -> VolumeAccess:
-    protocols = {BlockDevice: Protocol.DEVICE, RbdImage: Protocol.RBD}
-    return VolumeAccess(
-        protocol=protocols.get(type(storages.location(volid)), Protocol.FILE),
-        direct_io=Feature.DIRECT_IO in storages.features(volid),
-    )
-
-
-def _is_padded(storages: Storages, volid: str) -> bool:
-    """Volume managers round sizes up to whole MiB, and a file that was copied from one keeps that size."""
-    if not isinstance(storages.location(volid), File):
-        return True
-    try:
-        return storages.info(volid).size % MIB == 0
-    except StorageError:
-        return False  # QEMU reports why it cannot open the file
-
-
 def _cause(stderr: str) -> str:
     """Return QEMU's error message for the task's last line, which is all that the HA status shows."""
     lines = [line for line in stderr.splitlines() if line.startswith("qemu") and ": warning: " not in line]
     return f": {lines[-1].split(': ', 1)[-1]}" if lines else ""
-
-
-def is_safe_for_io_uring(host: Host, volume: str) -> bool:
-    """QEMU 7.2 hangs if io_uring completes a short read at once, as it can in a file's partial last sector.
-
-    qemu-img leaves such a sector in a qcow2 image that it has created or snapshotted.
-    """
-    storages = Storages(host)
-    location = storages.location(volume)
-    try:
-        is_aligned = not isinstance(location, File) or location.path.stat().st_size % MAX_SECTOR_SIZE == 0
-    except OSError:
-        return False  # QEMU reports why it cannot open the file
-    return is_aligned and storages.supports_io_uring(volume)
-
-
-def processor_share(conf: Mapping[str, str]) -> list[str]:
-    """Return the systemd properties for ``cpulimit`` (CPUs) and ``cpuunits`` (weight, usually 100)."""
-    found = []
-    if (limit := float(conf.get("cpulimit", "0"))) > 0:
-        found.append(f"--property=CPUQuota={round(limit * 100)}%")
-    if "cpuunits" in conf:
-        found.append(f"--property=CPUWeight={min(int(conf['cpuunits']), MAX_WEIGHT)}")
-    return found
 
 
 def has_systemd(host: Host) -> bool:
@@ -288,13 +199,3 @@ def _private_files() -> Iterator[None]:
         yield
     finally:
         os.umask(before)
-
-
-def _check_firmware(host: Host, conf: Mapping[str, str]) -> None:
-    firmware = firmware_of(conf)
-    if firmware is None:
-        return
-    if not host.settings.at(firmware.code).exists():
-        raise GuestError(missing_file_error(firmware.code, host.node))
-    if KEY not in conf:
-        host.out.warning(f"no {KEY}: what the guest changes in its UEFI settings is lost when the VM ends")

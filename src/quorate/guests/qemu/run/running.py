@@ -8,8 +8,8 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.context import NodeFacts
 from quorate.guests.qemu.hardware.layout import is_legacy_machine
 from quorate.guests.qemu.hardware.machine_type import machine_suffix
+from quorate.guests.qemu.host.node_facts import machine_of
 from quorate.guests.qemu.qmp.monitor import Monitor
-from quorate.guests.qemu.run.launch import machine_of
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 

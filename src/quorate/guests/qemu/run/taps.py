@@ -14,12 +14,20 @@ from quorate.node.net.bridge_ports import BridgeError, Port, attach, check_port,
 
 def check_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
     """Refuse NICs that could not be connected, before QEMU creates their taps."""
+    checked_ports(host, vmid, conf)
+
+
+def checked_ports(host: Host, vmid: int, conf: Mapping[str, str]) -> list[Port]:
+    """Like `check_taps`; return the ports of the NICs that have a bridge."""
+    ports = []
     for number, nic in nics(conf):
         try:
             if nic.bridge is not None:
-                check_port(host, Port.of(tap_name(vmid, number), nic.options))
+                ports.append(Port.of(tap_name(vmid, number), nic.options))
+                check_port(host, ports[-1])
         except BridgeError as err:
             raise GuestError(f"'net{number}': {err}") from err
+    return ports
 
 
 def connect_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:

@@ -164,6 +164,9 @@ class LvmDriver(LogicalVolumeDriver):
             self.free(partial)
             raise
 
+    def check_exists(self, volume: VolumeName) -> None:
+        self.find(self.group.volumes(), volume)
+
     def info(self, volume: VolumeName) -> VolumeInfo:
         volumes = self.group.volumes()
         size = self.find(volumes, volume).size

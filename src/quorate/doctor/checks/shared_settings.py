@@ -26,6 +26,8 @@ _SET: Final = {JOBS: "pvesh set /cluster/backup/", REPLICATION: "pvesr update ",
 
 def check_shared_settings(host: Host) -> list[Trouble]:
     """Raises CfsError, OSError."""
+    if not any(map(host.cfs.exists, COMPANIONS)):
+        return []
     products = sorted(host.cfs.member_products().items())
     proxmox = ", ".join(node for node, product in products if product is Product.PROXMOX)
     old = ", ".join(node for node, product in products if product is Product.OLD_QUORATE)

@@ -1,0 +1,62 @@
+"""How a prediction queries storages, and which files it finds in QEMU's command line."""
+
+import shlex
+import threading
+from pathlib import Path
+
+import pytest
+
+from quorate.base.settings import Settings
+from quorate.guests.core import start_probe
+from quorate.guests.core.start_check import StorageOutageError
+from quorate.guests.qemu.run.input_files import input_files
+from quorate.node.host import Host
+from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.location import BlockDevice
+from quorate.storage.names import VolumeMissingError
+
+VOLUMES = [f"local:{vmid}/vm-{vmid}-disk-0.raw" for vmid in range(100, 110)]
+
+
+@pytest.fixture
+def survey(tmp_path):
+    return start_probe.Survey(Host(settings=Settings(root=tmp_path), node="n1"))
+
+
+def test_hanging_storage_is_queried_once(survey, monkeypatch):
+    end, calls = threading.Event(), []
+    monkeypatch.setattr(start_probe, "STORAGE_TIMEOUT", 0.05)
+    monkeypatch.setattr(DirectoryDriver, "check_serving", lambda _: (calls.append(1), end.wait(60)))
+    for volid in VOLUMES:
+        with pytest.raises(StorageOutageError, match="storage 'local' did not respond"):
+            survey.volume(volid)
+    end.set()
+    assert len(calls) <= 1
+
+
+def test_block_storage_is_listed_once_and_no_volume_is_activated(survey, monkeypatch):
+    listings = [[{"volid": volid} for volid in VOLUMES[1:]]]
+    monkeypatch.setattr(DirectoryDriver, "check_serving", lambda _: None)
+    monkeypatch.setattr(DirectoryDriver, "location", lambda *_: BlockDevice(Path("/dev/none")))
+    monkeypatch.setattr(DirectoryDriver, "list_volumes", lambda _: listings.pop())
+    for method in ("activate_volume", "map_volume", "lock"):
+        monkeypatch.setattr(DirectoryDriver, method, None)
+    for volid in VOLUMES[1:]:
+        survey.volume(volid)
+    with pytest.raises(VolumeMissingError):
+        survey.volume(VOLUMES[0])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "files"),
+    [
+        ("-drive file=/a,,b,id=drive-scsi0", [("scsi0", "/a,b")]),
+        ("--kernel /k -append 'root=/dev/sda init=/x'", [("", "/k")]),
+        ("-acpitable file=/a:/b", [("", "/a"), ("", "/b")]),
+        ("-chardev serial,id=serial0,path=/dev/ttyS0", [("serial0", "/dev/ttyS0")]),
+        ("-chardev file,id=log,path=/new -serial file:/new -D /new -object filter-dump,file=/new", []),
+        ("-drive file=nbd://host/disk -drive file=/dev/fdset/1", []),
+    ],
+)
+def test_only_input_files_are_required(arguments, files):
+    assert list(input_files(shlex.split(arguments))) == files
