@@ -9,7 +9,7 @@ OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
 ON_REQUEST = (
-    *("ha", "health", "upgrade", "realms", "storage", "commands", "qm", "pct"),
+    *("ha", "health", "start-checks", "upgrade", "realms", "storage", "commands", "qm", "pct"),
     *("firewall", "upload", "backup", "restic", "replication", "boot"),
 )
 """Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML,

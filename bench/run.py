@@ -32,6 +32,7 @@ from bench.qm import qm
 from bench.realms import realms
 from bench.replication import replication
 from bench.restic import restic
+from bench.start_checks import start_checks
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
@@ -66,6 +67,7 @@ def run(arguments: argparse.Namespace) -> int:
         "commands",
         "boot",
         "health",
+        "start-checks",
         "upgrade",
         "realms",
         "qm",
@@ -90,6 +92,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("upgrade", lambda: upgrade(next(iter(figures.values())), arguments.rounds, _say))
     if "realms" in parts:
         _try("realms", lambda: realms(next(iter(figures.values())), arguments.rounds, _say))
+    if "start-checks" in parts:
+        _try("start-checks", lambda: start_checks(next(iter(figures.values())), _say))
     if "health" in parts:
         _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:

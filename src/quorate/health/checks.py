@@ -119,6 +119,8 @@ def _storages(host: Host) -> list[Trouble]:
     }
     failures |= skipped_storages(decode(host.cfs.read_fresh(STORAGE_FILE) or b""))
     states = [StorageState(name=name, failure=text) for name, text in failures.items()]
+    read_only = read_alerts(host.settings).read_only
+    states += (StorageState(name=name, read_only=text) for name, text in read_only.items())
     return [*_by_rules(host, storages=states), *_full_storages(snapshot)]
 
 

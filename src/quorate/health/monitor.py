@@ -10,6 +10,7 @@ from quorate.base.records import Record
 from quorate.doctor.checks.ha import is_configured
 from quorate.doctor.checks.table import QUICK, Check
 from quorate.doctor.problems import Kind, Trouble
+from quorate.guests.start.published import PublishedChecks
 from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
 from quorate.health.findings import Finding, to_findings
 from quorate.health.guest_troubles import guest_troubles
@@ -17,6 +18,7 @@ from quorate.health.local_facts import collect_facts
 from quorate.health.notifier import Notifier
 from quorate.health.reports import Report, refresh_requests, to_values
 from quorate.health.runner import Runner
+from quorate.health.start_checks import StartChecks
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
 from quorate.protection import node_facts
@@ -31,12 +33,26 @@ CPU_SHARE: Final = 0.005
 """With more guests the rounds become rarer, up to `MAX_INTERVAL`, to stay within this share of a core."""
 IDLE_POLL: Final = 2.0
 BUSY_POLL: Final = 0.1
+PEER_TIMEOUT: Final = 30.0
+"""Seconds that a refresh waits for the other nodes' start checks."""
+_START_FACTS: Final = frozenset(
+    (
+        Kind.STORAGE_INACTIVE,
+        Kind.STORAGE_READ_ONLY,
+        Kind.STUCK_MOUNT,
+        Kind.REPLICA_MISSING,
+        Kind.MAPPING_MISMATCH,
+    )
+)
+"""When one of these appears or clears, the start checks are repeated."""
 
 
 class Monitor:
     def __init__(self, host: Host) -> None:
         self._host, self._notifier = host, Notifier(host)
+        self._starts, self._peers_due = StartChecks(host), 0.0
         own = (
+            Check("the start checks", self._start_check_failures, interval=QUICK),
             Check("the node's facts", self._publish_facts, interval=QUICK),
             Check("the guests", self._assess, interval=QUICK),
         )
@@ -65,7 +81,14 @@ class Monitor:
             return IDLE_POLL
         if requests - self._requests:
             self._runner.make_due()
+            self._peers_due = now + PEER_TIMEOUT
         self._requests, is_busy = requests, self._runner.poll(now)
+        problems = {
+            (each.kind, each.subject) for each in self._runner.troubles() if each.kind in _START_FACTS
+        }
+        is_busy |= self._starts.step(now, changes, requests, problems)
+        if not is_busy and self._refreshed != requests and now < self._peers_due:
+            is_busy = self._awaits_start_checks(requests - (self._refreshed or set()))
         if not is_busy and self._refreshed != requests:
             self._refreshed, self._due = requests, now
         inputs = (changes.starttime, changes.clinfo)
@@ -76,6 +99,19 @@ class Monitor:
                 self._due = now + min(MAX_INTERVAL, max(QUICK, (time.process_time() - cpu) / CPU_SHARE))
         self._notifier.collect(now)
         return BUSY_POLL if is_busy or self._notifier.is_sending else IDLE_POLL
+
+    def _awaits_start_checks(self, requests: set[str]) -> bool:
+        """Return whether the assessment of this node's guests would use results from before the requests."""
+        host = self._host
+        checks, members = PublishedChecks(host.cfs), host.cfs.members().nodes
+        nodes = (
+            node for node, each in members.items() if each.online and checks.is_fresh(node, host.clock.now())
+        )
+        return is_configured(host) and any(not requests <= {*checks.heads[node].refreshed} for node in nodes)
+
+    def _start_check_failures(self, host: Host) -> list[Trouble]:
+        text, commands = f"the start checks: {self._starts.failure}", ("journalctl -b -u pve-health",)
+        return [Trouble(Kind.CHECK_FAILED, text, commands)] if self._starts.failure else []
 
     def _round(self, now: float) -> None:
         host = self._host
