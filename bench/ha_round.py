@@ -121,7 +121,7 @@ class LargeCluster:
                 self.recovered += 1
             case effects.ReadLoad():
                 return self.load
-            case effects.ReadBlockers():
+            case effects.ReadBlockers() | effects.ReadStartChecks():
                 return {}
             case effects.AcquireLock():
                 return True

@@ -30,7 +30,7 @@ SETTLE_SECONDS = 60.0
 LOOKS = re.compile(
     r"(pvecm (status|nodes|doctor|health|links)|cat|ls|grep|systemctl (is-active|status)|corosync-cfgtool -s"
     r"|pve-firewall status|corosync-cmapctl|ha-manager ((fence )?status|protection|protect .*--dry-run)"
-    r"|ha-manager fast-failover status"
+    r"|ha-manager (fast-failover status|what-if)"
     r"|pvesr (status|replicas)|journalctl|touch|mountpoint|ssh)\b"
 )
 """Commands that may be repeated until they show what they should."""

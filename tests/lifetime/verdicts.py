@@ -1,6 +1,7 @@
 """Rule 6: a node's failure ends as predicted, and each lasting fault becomes a finding."""
 
 import json
+import re
 import time
 
 from tests.lifetime.model import ViolationError
@@ -9,13 +10,19 @@ from tests.lifetime.operations import SHARED
 FINDING_SECONDS = 120
 
 
-def check_prediction(answer, before, replicas, after):
-    """``before``, ``after``: the guest around the failure. ``replicas``: its records when the node died."""
+def check_prediction(answer, before, replicas, after, target_log=""):
+    """``before``, ``after``: the guest around the failure. ``replicas``: its records when the node died.
+
+    ``target_log``: what the LRM of the predicted node has logged since.
+    """
     text = f"the prediction was '{answer['text']}'"
     if answer["state"] in ("none", "unknown"):
         raise ViolationError(6, f"HA was to run it, but {text}")
     if answer["state"] == "ok" and (after.node != answer["target"] or not after.process):
         raise ViolationError(6, f"{text}, but it is {after.process or 'down'} on {after.node}")
+    failed = re.search(rf"end task \S+:(?:qm|vz)start:{after.vmid}:\S+ (?!OK|WARNINGS)(.*)", target_log)
+    if failed and (answer["state"] == "ok" or not re.search("is full|, but ", answer["text"])):
+        raise ViolationError(6, f"{text}, but its start failed there: {failed[1]}")
     # A run that ended after the prediction may have supplied what was missing
     if answer["text"].startswith("stays down") and after.node != before.node and replicas == before.replicas:
         raise ViolationError(6, f"{text}, but it was recovered on {after.node}")
@@ -67,16 +74,18 @@ class Verdicts:
         }
         # A storage's usage is published with a delay, so the answers may not know of a full one yet
         is_checked = before and self._is_supported and not world.full
-        rows = self._ask(f"ha-manager protection {' '.join(before)}") if is_checked else []
+        rows = self._predictions(before) if is_checked else []
+        since = f"--since=@{time.time():.0f}"
         cut()
         at_death = player.look().guests if rows else {}
         player.settle()
         for row in rows:
             player.succeeded["(predictions)"] += 1
             try:
-                vmid = str(row["vmid"])
+                vmid, target = str(row["vmid"]), row["failover"].get("target")
+                log = player.lab.node(target).journal("pve-ha-lrm", since) if target else ""
                 check_prediction(
-                    row["failover"], before[vmid], at_death[vmid].replicas, world.view.guests[vmid]
+                    row["failover"], before[vmid], at_death[vmid].replicas, world.view.guests[vmid], log
                 )
             except ViolationError as violation:
                 player.report(vmid, violation, is_usable=True)
@@ -96,6 +105,15 @@ class Verdicts:
                 player.succeeded["(faults reported)"] += 1
             elif since and now - since > FINDING_SECONDS * player.lab.nodes[0].slowness:
                 player.report("", ViolationError(6, f"{subject} has no finding {' or '.join(codes)}"))
+
+    def _predictions(self, vmids):
+        """Wait for the start checks of a config that has just changed, or of a node that has just booted."""
+        deadline = time.monotonic() + FINDING_SECONDS * self._player.lab.nodes[0].slowness
+        while True:
+            rows = self._ask(f"ha-manager protection {' '.join(vmids)}")
+            if all(row["failover"]["state"] != "unknown" for row in rows) or time.monotonic() > deadline:
+                return rows
+            time.sleep(2)
 
     def _ask(self, command):
         return json.loads(

@@ -118,3 +118,11 @@ def test_wrong_prediction_is_a_violation(changes, node, process):
     check_prediction(answer, before, before.replicas, Seen("100", "n2", {}, "running"))
     with pytest.raises(ViolationError, match="prediction"):
         check_prediction(answer | changes, before, before.replicas, Seen("100", node, {}, process))
+
+
+def test_failed_start_on_the_predicted_node_is_a_violation_even_if_a_retry_succeeds():
+    answer = {"state": "ok", "text": "restarts on n2", "target": "n2"}
+    guest, log = Seen("100", "n2", {}, "running"), "end task UPID:n2:1:2:3:qmstart:100:root@pam: "
+    check_prediction(answer, guest, {}, guest, f"{log}WARNINGS: 1")
+    with pytest.raises(ViolationError, match="no bridge"):
+        check_prediction(answer, guest, {}, guest, f"{log}no bridge\n{log}OK")

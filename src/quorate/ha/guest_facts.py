@@ -1,4 +1,4 @@
-"""Reads what the engine needs to know about guests: size and load, where they cannot run, startup order.
+"""Reads what the engine needs to know about guests: size and load, where they cannot go, startup order.
 
 Everything comes from the local pmxcfs, so it is also available for the guests of a dead node.
 """
@@ -8,13 +8,14 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from functools import lru_cache
 from typing import Final
 
 from quorate.base.errors import raising
 from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.peers import NO_LIVE_MIGRATION, proxmox_nodes
+from quorate.cfs.products import VERSION_KEY
 from quorate.cfs.state import State, number
 from quorate.config.availability.ha import resource_id
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true, path_of
@@ -25,11 +26,13 @@ from quorate.guests.core.config.sizing import container, virtual_machine
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.records import read_replicas, replicas_of, unrecorded_targets
 from quorate.guests.core.replicas.risk import read_risk
+from quorate.guests.core.start_check import Purpose, StartResult
 from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
 from quorate.guests.migration.disks import exports_snapshots
 from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.guests.qemu.host import node_support
-from quorate.ha.engine.effects import StartupOrder
+from quorate.guests.start.published import KEY as CHECKS_KEY, PublishedChecks
+from quorate.ha.engine.effects import StartDoubt, StartupOrder
 from quorate.ha.engine.services import move_kind
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
 from quorate.ipc.shared import Changes
@@ -39,6 +42,8 @@ from quorate.schema.properties import properties
 from quorate.storage.names import StorageError
 
 STATIC_INFO_KEY: Final = "kv/static-info"
+MAX_REASON: Final = 300
+"""Characters; ``manager_status`` holds a reason for each guest."""
 
 _SIZE_KEYS: Final = ("memory", "sockets", "cores", "vcpus", "cpulimit")
 _CONTAINER_VOLUME: Final = re.compile(r"rootfs|mp\d+")
@@ -59,6 +64,10 @@ class GuestFacts:
         self._mappings: Mappings = {}
         self._nodes: list[str] = []
         self._qemus: Mapping[str, bytes] = {}
+        self._checking: Set[str] = set()
+        """The nodes with a start check. Those of 0.4 publish only what their QEMU supports."""
+        self._checks: tuple[object, PublishedChecks] | None = None
+        self._contents: dict[str, bytes] = {}
         self._blockers: dict[tuple[str, bool], tuple[object, Mapping[str, str]]] = {}
 
     def load(self) -> Load:
@@ -114,6 +123,31 @@ class GuestFacts:
             blockers = self._read_blockers(vmid, guest, recovery, replicas)
             cached = self._blockers[sid, recovery] = ((guest, replicas), blockers)
         return {**holds, **cached[1]} if holds else cached[1]
+
+    def start_checks(self) -> PublishedChecks:
+        """Return the results that the nodes have published."""
+        return self._refresh_checks(self._cfs.changes())
+
+    def start_results(self, sid: str, purpose: Purpose) -> dict[str, StartResult]:
+        """Return each node's published result for the guest's present config."""
+        changes = self._cfs.changes()
+        self._refresh_guests(changes)
+        self._refresh_cluster(changes)
+        if sid not in self._guests:
+            return {}
+        (vmid, guest), checks, now = self._guests[sid], self._refresh_checks(changes), time.time()
+        if sid not in self._contents:
+            self._contents[sid] = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""
+        return {node: checks.result(node, vmid, self._contents[sid], purpose, now) for node in self._nodes}
+
+    def start_doubts(self, sid: str, recovery: bool) -> dict[str, StartDoubt]:
+        """Perform `ReadStartChecks`."""
+        results = self.start_results(sid, Purpose.RECOVERY if recovery else Purpose.MIGRATION)
+        return {
+            node: StartDoubt(result.reason[:MAX_REASON], bool(result.blockers))
+            for node, result in results.items()
+            if result.state != "ok"
+        }
 
     def blockers_with_replica(self, sid: str, volumes: Sequence[str]) -> Mapping[str, str]:
         """Return the `blockers` of a recovery that would remain if every node had these volumes."""
@@ -174,10 +208,16 @@ class GuestFacts:
         self._properties = self._cfs.guest_properties((*_SIZE_KEYS, "startup", "name", "hostname"))
         self._guests = {resource_id(guest.kind, vmid): (vmid, guest) for vmid, guest in guests.items()}
         self._blockers = {key: value for key, value in self._blockers.items() if key[0] in self._guests}
-        self._guests_version = version
+        self._contents, self._guests_version = {}, version
+
+    def _refresh_checks(self, changes: Changes) -> PublishedChecks:
+        heads = [(keys.get(CHECKS_KEY), keys.get(VERSION_KEY)) for keys in changes.status.values()]
+        if self._checks is None or self._checks[0] != (changes.starttime, heads):
+            self._checks = (changes.starttime, heads), PublishedChecks(self._cfs)
+        return self._checks[1]
 
     def _refresh_cluster(self, changes: Changes) -> None:
-        qemus = [keys.get(node_support.KEY) for keys in changes.status.values()]
+        qemus = [(keys.get(node_support.KEY), CHECKS_KEY in keys) for keys in changes.status.values()]
         files = (STORAGE_FILE, *(kind.file for kind in Kind))
         version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files), qemus)
         if version == self._cluster_version:
@@ -188,6 +228,7 @@ class GuestFacts:
             for kind in Kind
         }
         self._qemus = self._cfs.status_of_all(node_support.KEY)
+        self._checking = self._refresh_checks(changes).heads.keys()
         self._nodes = sorted(self._cfs.members().nodes)
         self._blockers.clear()
         self._cluster_version = version
@@ -218,7 +259,9 @@ class GuestFacts:
         }
         if guest.kind == "qemu":
             lacking = node_support.unsupported(file.current.values, self._qemus)
-            return {node: lacking[node] for node in others if node in lacking} | node_blockers(
+            return {
+                node: lacking[node] for node in others if node in lacking.keys() - self._checking
+            } | node_blockers(
                 file,
                 self._storages,
                 others,

@@ -116,11 +116,14 @@ class Preview:
             outage = Outage(nodes=frozenset(nodes), quorate=False)
         else:
             outage = self.votes.outage(nodes, powered_off)
+        older = self.guests.start_checks().without_check.keys() & (self.view.members.keys() - set(nodes))
         return what_if(
             self.view,
             self.load,
             lambda sid, recovery: self.guests.blockers(sid, recovery=recovery),
             replace(outage, kind=kind),
+            self.guests.start_doubts,
+            may_be_ignored=bool(older - self.view.proxmox),
         )
 
     def warnings(self, forecast: Forecast) -> list[str]:

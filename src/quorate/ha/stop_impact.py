@@ -99,10 +99,12 @@ def _moves(forecast: Forecast, sids: Collection[str], action: str) -> Iterator[s
     guests = [guest for guest in forecast.guests if guest.sid in sids]
     for target in forecast.targets:
         if arriving := [
-            guest.sid for guest in guests if guest.target == target.node and guest.cause != "master"
+            guest.sid
+            for guest in guests
+            if guest.target == target.node and guest.cause not in ("master", "unknown")
         ]:
             yield f"{list_names(arriving)} will be {action} {target.node}"
-    uncertain = [guest for guest in guests if guest.cause == "master"]
+    uncertain = [guest for guest in guests if guest.cause in ("master", "unknown")]
     for guest in uncertain[:MAX_NAMES]:
         yield f"{guest.sid} may stay DOWN: {guest.reason}"
     if len(uncertain) > MAX_NAMES:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from quorate.config.availability.ha import resource_id
@@ -56,6 +58,8 @@ class Failovers:
         forecasts, seconds = self._node(guest.node)
         if (forecast := forecasts.get(sid)) is None:
             return answers.unknown("it has just moved")
+        if forecast.cause == "start":
+            return Answer("error", forecast.reason, "GUEST_UNPROTECTED")
         if forecast.target is None:
             reasons = [forecast.reason.replace("no recovery node found", "no node can take it")]
             for job in jobs_of(snapshot.cfs, vmid):
@@ -68,15 +72,29 @@ class Failovers:
                 elif view.manager is not None and view.manager.wants_maintenance(job.target):
                     reasons.append(f"its replica's node {job.target} is in maintenance")
             return answers.stays_down("; ".join(reasons))
-        return self._on_target(vmid, forecast, forecast.target, seconds)
+        answer = self._on_target(vmid, forecast, forecast.target, seconds)
+        return self._with_start_checks(answer, vmid, forecast.target, forecast.candidates)
+
+    def _with_start_checks(self, answer: Answer, vmid: int, target: str, candidates: Sequence[str]) -> Answer:
+        """Keep an OK only if every node that HA may choose has passed the guest's start check."""
+        results = {node: self._snapshot.start_result(vmid, node) for node in (target, *candidates)}
+        if results[target].blockers:
+            return _cannot_start(target, results[target].reason)
+        if answer.state not in ("ok", "warning"):
+            return answer
+        for node, result in results.items():
+            if result.state == "unknown":
+                reason = f"HA {'would' if node == target else 'may'} choose {node}, but {result.unknown}"
+                if answer.state == "warning":
+                    return replace(answer, text=f"{answer.text}; {reason}")
+                return replace(answers.unknown(reason), is_checkable=node not in self._snapshot.without_check)
+        return replace(answer, text="; ".join((answer.text, *results[target].notes)))
 
     def _on_target(self, vmid: int, forecast: GuestForecast, target: str, seconds: int) -> Answer:
         snapshot, view = self._snapshot, self._snapshot.preview.view
         others = [node for node, online in view.members.items() if online and node != forecast.node]
         if all(node in snapshot.facts and not snapshot.facts[node].has_crm for node in others):
             return answers.stays_down("pve-ha-crm runs on no other node")
-        if blockers := list(snapshot.start_blockers(vmid, target)):
-            return _cannot_start(target, "; ".join(blockers))
         doubts = [forecast.reason] if forecast.cause in ("memory", "master") else []
         doubts += [
             f"an HA master of Proxmox VE may choose {node}, where it cannot start: {blocker}"
@@ -101,15 +119,6 @@ class Failovers:
         if not any(
             each.is_attached for each in local_entries(snapshot.config(vmid), snapshot.state.storages)
         ):
-            if target in snapshot.proxmox and not doubts:
-                return answers.not_checkable(
-                    f"unknown, because HA would choose {target}, which runs Proxmox VE and is not checked"
-                )
-            if not doubts and (unchecked := view.proxmox.intersection(forecast.candidates)):
-                return answers.not_checkable(
-                    f"unknown, because HA may choose {min(unchecked)},"
-                    " which runs Proxmox VE and is not checked"
-                )
             return answers.restarts(target, seconds, None, doubts)
         replica = self._replica(vmid, forecast.node, target)
         if replica is None:

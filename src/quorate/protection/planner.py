@@ -64,7 +64,7 @@ def make_plan(host: Host, request: Request) -> Plan:
     host.cfs.require_quorate()
     wait_until(lambda: _are_storages_active(Snapshot(host), request), STATUS_SECONDS, 1.0, host.clock)
     snapshot, plan = Snapshot(host), Plan()
-    targets, manager = Targets(snapshot), snapshot.preview.view.manager
+    targets, manager = Targets(snapshot, request.vmids), snapshot.preview.view.manager
     if manager is not None and manager.disarm is not None:
         plan.blockers.append("HA is disarmed: see 'ha-manager crm-command arm-ha'")
     plan.blockers += [

@@ -51,4 +51,6 @@ def protect(host: Host, request: Request, plan: Plan) -> None:
 
 
 def _holds(result: Assessment, request: Request) -> bool:
-    return result.failover.state in ("ok", "none") and (request.backup is None or result.backup.state == "ok")
+    """A node of 0.4 cannot confirm the start; the printed answer says so."""
+    is_set_up = result.failover.state in ("ok", "none") or not result.failover.is_checkable
+    return is_set_up and (request.backup is None or result.backup.state == "ok")

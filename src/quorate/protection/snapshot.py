@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cached_property, lru_cache
 from typing import Final
 
 from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import cluster_state_of, number
-from quorate.config.availability.ha import RESOURCES_FILE
+from quorate.config.availability.ha import RESOURCES_FILE, resource_id
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.entries import entries
+from quorate.guests.core.start_check import Blocker, Purpose, StartResult
+from quorate.guests.start.published import nodes_without_check
+from quorate.guests.start.remote import check_on
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import Preview
 from quorate.node.host import Host
@@ -37,6 +41,11 @@ class Snapshot:
         self.facts = read_node_facts(self.cfs)
         self.proxmox = proxmox_nodes(self.cfs)
         self._forecasts: dict[str, Forecast] = {}
+        self._asked: dict[tuple[str, Purpose], dict[int, StartResult]] = {}
+
+    @cached_property
+    def without_check(self) -> Mapping[str, str]:
+        return nodes_without_check(self.cfs)
 
     @cached_property
     def has_ha(self) -> bool:
@@ -83,12 +92,33 @@ class Snapshot:
         total, used = self.space(node, name) or (0, 0)
         return used / total if total and self.state.storages[name].kind not in _PREALLOCATED else 0.0
 
+    def start_result(self, vmid: int, node: str) -> StartResult:
+        """Return what ``node`` has published about a managed guest's recovery there."""
+        sid, moved = resource_id(self.state.guests[vmid].kind, vmid), StartResult(unknown="it has just moved")
+        return self._or_by_facts(
+            self.preview.guests.start_results(sid, Purpose.RECOVERY).get(node, moved), vmid, node
+        )
+
+    def ask(self, vmid: int, node: str, purpose: Purpose, others: Iterable[int] = ()) -> StartResult:
+        """Have ``node`` check any guest now, and in the same request the ``others`` that will follow."""
+        known = self._asked.setdefault((node, purpose), {})
+        if vmid not in known:
+            known |= check_on(self.host, node, {vmid, *others} - known.keys(), purpose)
+        return self._or_by_facts(known[vmid], vmid, node)
+
     def start_blockers(self, vmid: int, node: str) -> Iterator[str]:
-        """Yield what HA's placement ignores, but would fail the guest's start on ``node``."""
-        return self.config_blockers(self.config(vmid), node)
+        """Yield the blockers of `start_result`."""
+        return (blocker.text for blocker in self.start_result(vmid, node).blockers)
+
+    def _or_by_facts(self, result: StartResult, vmid: int, node: str) -> StartResult:
+        if result.state == "unknown" and node in self.without_check:
+            with suppress(FileNotFoundError):
+                texts = self.config_blockers(self.config(vmid), node)
+                return result._replace(blockers=tuple(Blocker("", text) for text in texts))
+        return result
 
     def config_blockers(self, config: Mapping[str, str], node: str) -> Iterator[str]:
-        """Yield the `start_blockers` of a guest with these options."""
+        """Yield the little that is known of a node without a start check: its storages and bridges."""
         yield from filter(None, (self.storage_problem(node, name) for name in _storages_in(config)))
         bridges = {
             properties(text, "model").get("bridge") for key, text in config.items() if _NIC.fullmatch(key)

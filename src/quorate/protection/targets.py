@@ -11,6 +11,7 @@ from quorate.config.availability.ha_model import NodeRule, ResourceRule
 from quorate.guests.core.config.sizes import parse_size, render_bytes
 from quorate.guests.core.replicas.entries import entries
 from quorate.guests.core.replicas.jobs import job_to
+from quorate.guests.core.start_check import Purpose
 from quorate.ha.engine.placement.rules import apply_groups, check_rules, compile_rules
 from quorate.ha.engine.placement.schedulers import Usage
 from quorate.ha.status import is_fresh
@@ -20,7 +21,9 @@ from quorate.protection.snapshot import Snapshot
 class Targets:
     """Also counts the memory and space that earlier guests of the same request will need."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: Snapshot, vmids: Sequence[int] = ()) -> None:
+        """``vmids``: the guests of the request, which each node then checks together."""
+        self._vmids = vmids
         self._snapshot, self._preview = snapshot, snapshot.preview
         self._memory: Counter[tuple[str, str]] = Counter()
         """By the failing node and the target."""
@@ -56,7 +59,10 @@ class Targets:
         snapshot, sid = self._snapshot, self.sid(vmid)
         if reason := self._preview.guests.blockers_with_replica(sid, volumes).get(node):
             yield f"cannot run on {node}: {reason}"
-        yield from snapshot.start_blockers(vmid, node)
+        result = snapshot.ask(vmid, node, Purpose.RECOVERY, self._vmids)
+        yield from dict.fromkeys(f"cannot start on {node}: {blocker.text}" for blocker in result.blockers)
+        if result.state == "unknown" and node not in snapshot.without_check:
+            yield f"unknown whether it starts on {node}: {result.unknown}"
         needed, free = self._needed_memory(vmid), self.free_memory(vmid, node)
         if free is None:
             yield f"the memory of {node} is unknown: check that pvestatd runs there"

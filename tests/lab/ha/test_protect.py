@@ -47,7 +47,7 @@ def test_all_blockers_are_reported_at_once_and_nothing_changes(nodes):
     for blocker in (
         "guest 999 does not exist",
         "no node 'n9'",
-        "vm:100: bridge 'vmbr0' does not exist on n3",
+        "vm:100: cannot start on n3: 'net0': bridge 'vmbr0' does not exist",
         "'nowhere' is no storage for backups",
         "vm:102: scsi1 has replicate=0",
         "uses local devices: usb0",
@@ -120,7 +120,7 @@ def test_replica_that_was_deleted_by_hand_is_reported_until_a_run_replaces_it(no
         sh(n1, "pvesr run --id 100-0")
         sh(n2, f"rm /var/lib/vz/images/100/vm-100-disk-0.qcow2; {refresh}")
         found = wait_findings(n1, "REPLICA_MISSING guest/100", "GUEST_UNPROTECTED guest/100")
-        assert "a volume of its replica was not found" in found["GUEST_UNPROTECTED guest/100"]["evidence"]
+        assert "vm-100-disk-0.qcow2' does not exist" in found["GUEST_UNPROTECTED guest/100"]["evidence"]
         sh(n1, f"pvesr run --id 100-0; {refresh}")
     finally:
         sh(n1, "systemctl start pvescheduler")
@@ -193,7 +193,7 @@ def test_limited_user_sees_only_their_guest(nodes):
     assert [each["subject"] for each in health["findings"]] == ["guest/100"]
     assert (health["partial"], health["guests"]["total"]) == (1, 1)
     (row,) = api("GET", "/cluster/protection")
-    assert "bridge 'vmbr0' does not exist on n2" in row["failover"]["text"]
+    assert "bridge 'vmbr0' does not exist on node 'n2'" in row["failover"]["text"]
     assert api("GET", "/cluster/protection/100") == row
     sh(n2, f"{BRIDGE}; pvesm remove usb")
 

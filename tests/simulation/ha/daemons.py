@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from quorate.config.availability.ha_commands import command_lines, remove_commands
 from quorate.config.availability.ha_state import dump_agent_status, dump_manager_status
 from quorate.ha.engine.crm import Crm
-from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, LockFacts, agent_lock
+from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, LockFacts, StartDoubt, agent_lock
 from quorate.ha.engine.fencer import Absence, AgentsResult, Fencer, Membership, fence_lock
 from quorate.ha.engine.lrm import Lrm
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
@@ -292,6 +292,10 @@ class CrmDaemon(Daemon):
             count = sum(name in nodes for nodes in self.world.guests.running.values())
             nodes[name] = NodeLoad(max_cpu=8, max_memory=32 * GIB, cpu=count / 2, memory=(count + 1) * GIB)
         return Load(nodes=nodes, guests=guests)
+
+    def ReadStartChecks(self, effect):
+        """No verdict may keep a guest from being recovered."""
+        return {self.node.name: StartDoubt("no bridge", effect.recovery and effect.sid.endswith("1"))}
 
     def ReadBlockers(self, effect):
         if not effect.recovery or effect.sid not in self.world.scenario.local_disks:

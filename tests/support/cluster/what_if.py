@@ -56,10 +56,12 @@ class Cluster(Preview):
         )
         self.votes = Votes(ballot, Count(total, total, needed or total // 2 + 1))
         self.fencing = SimpleNamespace(enabled=False, nodes=())
-        self.blocked = {}
+        self.blocked, self.doubts, self.older = {}, {}, {}
         self.timing_problem = None
         self.guests = SimpleNamespace(
             blockers=lambda sid, recovery: self.blocked.get(sid, {}) if recovery else {},
+            start_doubts=lambda sid, _: self.doubts.get(sid, {}),
+            start_checks=lambda: SimpleNamespace(without_check=self.older),
             names=lambda: {"vm:100": "web"},
         )
         self.resets, self.fencing_problems = {}, ()

@@ -216,6 +216,24 @@ def test_failed_takeover_delays_only_its_own_service():
     assert "permission denied" in cluster.service("vm:102").reason
 
 
+@pytest.mark.parametrize("is_certain", [False, True])
+def test_start_checks_never_prevent_a_recovery(is_certain):
+    cluster = Harness({"vm:102": "node3"})
+    cluster.start_doubts["vm:102"] = dict.fromkeys(cluster.nodes, effects.StartDoubt("no bridge", is_certain))
+    cluster.do("power node3 off", then=130)
+    assert cluster.runs_on("vm:102") == "node1"
+
+
+def test_maintenance_moves_a_guest_only_to_a_node_that_has_not_failed_its_check():
+    cluster = Harness({"vm:102": "node3"})
+    cluster.start_doubts["vm:102"] = dict.fromkeys(cluster.nodes, effects.StartDoubt("no bridge", True))
+    cluster.do("crm node3 enable-node-maintenance", then=60)
+    assert cluster.runs_on("vm:102") == "node3"
+    cluster.start_doubts["vm:102"]["node2"] = effects.StartDoubt("it is silent")
+    cluster.do(then=60)
+    assert cluster.runs_on("vm:102") == "node2"
+
+
 def test_guest_is_not_recovered_to_a_node_where_it_cannot_run():
     cluster = Harness({"vm:102": "node3", "vm:103": "node3"})
     cluster.blockers = {

@@ -22,6 +22,9 @@ class Cluster(World):
     def exists(self, path):
         return any(name.startswith(path) for name in self.files)
 
+    def status_get(self, key, node):
+        return self.values.get(key, {}).get(node)
+
     def read_fresh(self, path):
         self._ask(path)
         return self.files.get(path)

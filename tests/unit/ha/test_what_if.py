@@ -21,6 +21,7 @@ from quorate.config.availability.ha_model import (
 from quorate.config.availability.ha_state import Disarm, ManagerStatus
 from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
+from quorate.ha.engine.effects import StartDoubt
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
 from quorate.ha.stall_time import Stall, check_stall
 from quorate.ha.watchdog.resets import Reset
@@ -65,6 +66,38 @@ def test_guest_that_stays_down_has_cause_and_reason(prepare, cause, reason):
     guest = next(guest for guest in cluster.forecast(["n1"]).guests if guest.sid == "vm:100")
     assert (guest.outcome, guest.cause) == ("down", cause)
     assert reason in guest.reason
+
+
+FAILS, UNKNOWN = StartDoubt("no bridge", is_certain=True), StartDoubt("it is silent")
+
+
+@pytest.mark.parametrize(
+    ("n2", "n3", "fate"),
+    [
+        (None, FAILS, ("restarted", "n2", None)),
+        (None, UNKNOWN, ("restarted", "n2", None)),
+        (UNKNOWN, FAILS, ("restarted", "n2", "unknown")),
+        (UNKNOWN, UNKNOWN, ("restarted", "n3", "unknown")),
+        (FAILS, FAILS, ("down", None, "start")),
+    ],
+)
+def test_start_checks_rank_the_nodes_and_only_a_passed_one_is_promised(n2, n3, fate):
+    cluster = Cluster()
+    cluster.doubts["vm:100"] = {"n3": n3, **({"n2": n2} if n2 else {})}
+    assert cluster.fates("n1")["vm:100"] == fate
+
+
+@pytest.mark.parametrize(("doubt", "target"), [(UNKNOWN, "n3"), (FAILS, "n2")])
+def test_only_a_failed_start_check_is_worth_an_older_replica(doubt, target):
+    cluster = Cluster()
+    cluster.load.replica_ages["vm:100"], cluster.doubts["vm:100"] = {"n2": 3600, "n3": 10}, {"n3": doubt}
+    assert cluster.fates("n1")["vm:100"][1] == target
+
+
+def test_older_master_is_not_expected_to_avoid_a_node_that_fails_the_check():
+    cluster = Cluster()
+    cluster.doubts["vm:100"], cluster.older["n2"] = {"n3": FAILS, "n2": UNKNOWN}, "older"
+    assert cluster.fates("n1")["vm:100"] == ("down", None, "start")
 
 
 def test_opponents_on_remaining_nodes_are_considered():

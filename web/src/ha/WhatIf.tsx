@@ -35,7 +35,7 @@ export function WhatIf({ view }: { view: HaView }): ReactElement {
             empty={hasProblems ? "No guest has to move, but see the warnings." : "No guest is affected."}
             columns={[
               { label: "Guest", show: (row) => guestLabel(row.sid, row.name), by: (row) => row.sid },
-              { label: "Outcome", show: (row) => <HaState state={row.cause === "master" ? "uncertain" : OUTCOMES[row.outcome]} tone={row.outcome === "down" ? "danger" : row.cause ? "warning" : "success"} />, by: (row) => row.outcome },
+              { label: "Outcome", show: (row) => <HaState state={row.cause === "master" || row.cause === "unknown" ? "uncertain" : OUTCOMES[row.outcome]} tone={row.outcome === "down" ? "danger" : row.cause ? "warning" : "success"} />, by: (row) => row.outcome },
               { label: "Node", show: (row) => (row.target ? `${row.node} → ${row.target}` : row.node), by: (row) => row.target ?? "" },
               { label: "Reason", show: (row) => row.reason, isLong: true },
             ]}

@@ -82,6 +82,7 @@ class CrmDaemon:
         return {
             effects.ReadLoad: lambda _: facts.load(),
             effects.ReadBlockers: lambda effect: facts.blockers(effect.sid, recovery=effect.recovery),
+            effects.ReadStartChecks: lambda effect: facts.start_doubts(effect.sid, effect.recovery),
             effects.WriteManagerStatus: self._write_status,
             effects.RemoveCommands: lambda effect: store.remove_commands(effect.lines),
             effects.RequestStopped: lambda effect: store.record_stop(effect.sid),

@@ -85,6 +85,22 @@ class ReadBlockers(Effect[Mapping[str, str]]):
 
 
 @dataclass(frozen=True)
+class StartDoubt:
+    """Why a node has not passed a guest's start check. ``is_certain``: it has failed it."""
+
+    reason: str
+    is_certain: bool = False
+
+
+@dataclass(frozen=True)
+class ReadStartChecks(Effect[Mapping[str, StartDoubt]]):
+    """Return the nodes that have not passed. ``recovery``: the guest boots there, and does not migrate."""
+
+    sid: str
+    recovery: bool
+
+
+@dataclass(frozen=True)
 class StartupOrder:
     """A guest's ``startup`` option."""
 

@@ -19,10 +19,22 @@ from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import ClusterView, Load, QuorumTrust
 
 Cause = Literal[
-    "memory", "storage", "rules", "nodes", "quorum", "unprotected", "unmanaged", "disarmed", "error", "master"
+    "memory",
+    "storage",
+    "rules",
+    "nodes",
+    "quorum",
+    "unprotected",
+    "unmanaged",
+    "disarmed",
+    "error",
+    "master",
+    "start",
+    "unknown",
 ]
 ReadBlockers = Callable[[str, bool], Mapping[str, str]]
 """Takes the SID and ``recovery`` of the effect of that name."""
+ReadStartChecks = Callable[[str, bool], Mapping[str, effects.StartDoubt]]
 
 MAX_ROUNDS: Final = 100
 """The master recovers a limited number of guests per round; this covers the largest cluster."""
@@ -77,15 +89,26 @@ class Forecast:
     """Remaining nodes whose watchdog is armed."""
 
 
-def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage) -> Forecast:
-    """Return the fate of all managed guests, and of the running other ones, that the outage affects."""
+def what_if(
+    view: ClusterView,
+    load: Load,
+    blockers: ReadBlockers,
+    outage: Outage,
+    doubts: ReadStartChecks = lambda *_: {},
+    *,
+    may_be_ignored: bool = False,
+) -> Forecast:
+    """Return the fate of all managed guests, and of the running other ones, that the outage affects.
+
+    ``may_be_ignored``: a node that could be the master is too old to choose by the start checks.
+    """
     status = view.manager or ManagerStatus()
     survivors = sorted(node for node, online in view.members.items() if online and node not in outage.nodes)
     quorate = outage.quorate and bool(survivors)
     armed = _armed_nodes(view, survivors, outage)
     reset = () if quorate else armed
     affected = sorted(sid for sid, node in view.owners.items() if node in outage.nodes or node in reset)
-    simulation = _Simulation(view, load, blockers, outage)
+    simulation = _Simulation(view, load, blockers, outage, (lambda *_: {}) if may_be_ignored else doubts)
     if quorate and status.disarm is None and any(_is_managed(view, sid) for sid in affected):
         simulation.run(survivors)
 
@@ -102,7 +125,7 @@ def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outag
         elif status.disarm is not None:
             guest = _down(sid, node, "disarmed", "HA is disarmed")
         else:
-            guest = simulation.forecast(sid)
+            guest = _with_start_check(simulation.forecast(sid), doubts, outage.kind != "evacuation")
         stays_off = resource is not None and resource.state == "stopped" and not running
         if guest is not None and not (stays_off and guest.outcome == "down"):
             guests.append(guest)
@@ -119,8 +142,11 @@ def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outag
 class _Simulation:
     """Runs a master whose effects change only this object."""
 
-    def __init__(self, view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage) -> None:
+    def __init__(
+        self, view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage, doubts: ReadStartChecks
+    ) -> None:
         self._original = view
+        self._doubts = doubts
         self._blockers = blockers
         self._outage = outage
         self._owners = dict(view.owners)
@@ -241,6 +267,8 @@ class _Simulation:
                 return self._load
             case effects.ReadBlockers(sid, recovery):
                 return self._blockers(sid, recovery and self._outage.kind != "evacuation")
+            case effects.ReadStartChecks(sid, recovery):
+                return self._doubts(sid, recovery and self._outage.kind != "evacuation")
             case effects.AcquireLock(name):
                 return all(name != effects.agent_lock(node) for node in self._survivors)
             case effects.WriteManagerStatus(status):
@@ -250,6 +278,15 @@ class _Simulation:
             case effects.Report(message, ("recover", str(sid), _, str())):
                 self._explanations[sid] = message.partition(", because ")[2]
         return None
+
+
+def _with_start_check(guest: GuestForecast, doubts: ReadStartChecks, recovery: bool) -> GuestForecast:
+    if guest.outcome != "restarted" or (doubt := doubts(guest.sid, recovery).get(str(guest.target))) is None:
+        return guest
+    if doubt.is_certain:
+        reason = f"HA would choose {guest.target}, where it cannot start: {doubt.reason}"
+        return _down(guest.sid, guest.node, "start", reason)
+    return replace(guest, cause="unknown", reason=f"HA would choose {guest.target}, but {doubt.reason}")
 
 
 def _under_other_masters(
@@ -265,7 +302,9 @@ def _under_other_masters(
     )
     for guest in guests:
         if guest.target is not None and (risk := others.risk(guest.sid)):
-            yield replace(guest, cause="master", reason=f"{guest.reason}; {risk}" if guest.cause else risk)
+            yield replace(
+                guest, cause="master", reason=f"{guest.reason}; {risk}" if guest.cause == "memory" else risk
+            )
         elif guest.target is not None and (candidates := others.candidates(guest.sid)):
             yield replace(guest, candidates=candidates)
         else:

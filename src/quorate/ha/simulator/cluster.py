@@ -77,6 +77,7 @@ class Cluster:
         """By name: the holder and the time of the last renewal."""
         self.powered_off: set[str] = set()
         self.trust = QuorumTrust()
+        self.start_doubts: dict[str, dict[str, effects.StartDoubt]] = {}
         self.blockers: dict[str, dict[str, str]] = {}
         self.writes = 0
         """Counts the changes of files, each of which wakes the daemons."""
@@ -166,6 +167,8 @@ class Cluster:
                 return self._load()
             case effects.ReadBlockers(sid):
                 return self.blockers.get(sid, {})
+            case effects.ReadStartChecks(sid):
+                return self.start_doubts.get(sid, {})
             case effects.ReadStartupOrder():
                 return {}
             case effects.AcquireLock(name):

@@ -11,7 +11,15 @@ from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import HaConfig, Rule
 from quorate.config.availability.ha_state import ManagerStatus
 from quorate.guests.core.replicas.plan import age_text
-from quorate.ha.engine.effects import EffectError, ReadBlockers, ReadLoad, Report, Steps
+from quorate.ha.engine.effects import (
+    EffectError,
+    ReadBlockers,
+    ReadLoad,
+    ReadStartChecks,
+    Report,
+    StartDoubt,
+    Steps,
+)
 from quorate.ha.engine.nodes import Nodes
 from quorate.ha.engine.placement.balance import Balancer, Move
 from quorate.ha.engine.placement.rules import Constraints, compile_rules
@@ -58,6 +66,7 @@ class Chooser:
         self._has_load = False
         self._warning: str | None = None
         self._blockers: dict[tuple[str, bool], Mapping[str, str]] = {}
+        self._doubts: dict[tuple[str, bool], Mapping[str, StartDoubt]] = {}
         self._blockers_expire = 0.0
         self._balancer = Balancer(scaled=policy.percent_imbalance)
 
@@ -66,7 +75,7 @@ class Chooser:
         self._config, self._owners, self._now = config, owners, now
         self._selector, self._has_load = None, False
         if now >= self._blockers_expire:
-            self._blockers, self._blockers_expire = {}, now + ROUND_INTERVAL
+            self._blockers, self._doubts, self._blockers_expire = {}, {}, now + ROUND_INTERVAL
         source = (config.rules, frozenset(self._status.node_status))
         if source == self._compiled_from:
             return
@@ -114,15 +123,21 @@ class Chooser:
         if not self._policy.check_blockers or selection.node in (None, current):
             return selection
         blockers = yield from self._read_blockers(sid, recovery)
-        if blockers:
-            selection = selector.select(sid, preference, failback=failback, blockers=blockers)
+        doubts = yield from self._read_doubts(sid, recovery or preference != "stay")
+        unchecked = {node: doubt.reason for node, doubt in doubts.items() if not doubt.is_certain}
+        failing = {node: doubt.reason for node, doubt in doubts.items() if doubt.is_certain}
+
+        def select(excluded: Mapping[str, str]) -> Selection:
+            return selector.select(sid, preference, failback=failback, blockers=excluded, unchecked=unchecked)
+
+        if blockers or doubts:
+            selection = select({**failing, **blockers})
+        if recovery and selection.node is None:  # no start check prevents a recovery
+            selection = select(blockers)
+        else:
+            blockers = {**failing, **blockers}
         if recovery and selection.node in (ages := selector.usage.load.replica_ages.get(sid, {})):
-            return _on_newest_replica(
-                selection,
-                ages,
-                blockers,
-                lambda excluded: selector.select(sid, preference, failback=failback, blockers=excluded),
-            )
+            return _on_newest_replica(selection, ages, blockers, select)
         failed = self.failed_moves.get(sid)
         if (
             failed is not None
@@ -131,7 +146,7 @@ class Chooser:
             and failed.target == selection.node
         ):
             avoided = {**blockers, failed.target: "the last move to it failed"}
-            other = selector.select(sid, preference, failback=failback, blockers=avoided)
+            other = select(avoided)
             if other.node not in (None, current):
                 return other
         return selection
@@ -164,6 +179,8 @@ class Chooser:
                     return False
             except EffectError:
                 return False
+            if (doubt := (yield from self._read_doubts(sid, False)).get(move.target)) and doubt.is_certain:
+                return False
         return True
 
     def _failback(self, sid: str) -> bool:
@@ -176,6 +193,20 @@ class Chooser:
             current = self._status.service_status[sid].node
             self._blockers[sid, recovery] = {node: why for node, why in blockers.items() if node != current}
         return self._blockers[sid, recovery]
+
+    def _read_doubts(self, sid: str, recovery: bool) -> Steps[Mapping[str, StartDoubt]]:
+        """A guest that is to stay off may move anywhere, and one that runs may always stay."""
+        resource = self._config.resources.get(sid)
+        if not self._policy.check_blockers or resource is None or resource.state != "started":
+            return {}
+        if (sid, recovery) not in self._doubts:
+            try:
+                # An executor that was written for an earlier version returns None
+                self._doubts[sid, recovery] = (yield from ReadStartChecks(sid, recovery)) or {}
+            except EffectError:
+                return {}
+        current = self._status.service_status[sid].node
+        return {node: doubt for node, doubt in self._doubts[sid, recovery].items() if node != current}
 
     def _loaded_selector(self) -> Steps[Selector]:
         if self._selector is not None and self._has_load:

@@ -17,7 +17,7 @@ from quorate.ha.engine.placement.schedulers import Usage
 Preference = Literal["stay", "next", "best"]
 """Nothing happened; the start failed on the current node; or the guest is recovered or about to start."""
 
-Cause = Literal["rule", "unavailable", "blocker", "failed", "memory"]
+Cause = Literal["rule", "unavailable", "blocker", "failed", "memory", "unchecked"]
 
 MAX_NAMES: Final = 4
 """Nodes, and distinct causes, that a reason lists. ``manager_status`` holds a reason per service."""
@@ -69,9 +69,18 @@ class Selector:
         self._preferred_by_rule: dict[str, list[str]] = {}
 
     def select(
-        self, sid: str, preference: Preference, *, failback: bool = True, blockers: Mapping[str, str] = _NONE
+        self,
+        sid: str,
+        preference: Preference,
+        *,
+        failback: bool = True,
+        blockers: Mapping[str, str] = _NONE,
+        unchecked: Mapping[str, str] = _NONE,
     ) -> Selection:
-        """Select a node for a service. ``blockers`` are the nodes on which its guest cannot run."""
+        """Select a node for a service. ``blockers`` are the nodes on which its guest cannot run.
+
+        ``unchecked``: those for which that is unknown. They come last among otherwise equal nodes.
+        """
         service = self.usage.services[sid]
         if preference == "stay" and self._stays(sid, service, failback):
             return self._stay[service.node]
@@ -89,7 +98,7 @@ class Selector:
         candidates = self._remaining(excluded)
         if not candidates:
             return Selection(None, _explain(excluded), excluded)
-        node, reason = self._choose(sid, service, preference, candidates, excluded)
+        node, reason = self._choose(sid, service, preference, candidates, excluded, unchecked)
         shortfall = self._shortfall((sid,), node) if self._prefer_room else 0
         return Selection(node, reason, excluded, shortfall)
 
@@ -165,6 +174,7 @@ class Selector:
         preference: Preference,
         candidates: list[str],
         excluded: dict[str, Exclusion],
+        unchecked: Mapping[str, str],
     ) -> tuple[str, str]:
         partners = self._partner_nodes(sid)
         node = min(candidates, key=lambda node: (-partners[node], node)) if partners else None
@@ -187,6 +197,11 @@ class Selector:
             if len(full) < len(candidates):
                 self._exclude(excluded, full, "memory", "not enough free memory")
                 candidates = self._remaining(excluded)
+        if checked := [node for node in candidates if node not in unchecked]:
+            self._exclude(
+                excluded, (node for node in candidates if node in unchecked), "unchecked", "not checked"
+            )
+            candidates = checked
         ranked = self.usage.rank(sid, candidates) if len(candidates) > 1 else candidates
         if preference == "next" and service.node in ranked:
             return ranked[(ranked.index(service.node) + 1) % len(ranked)], "it is the next node to try"

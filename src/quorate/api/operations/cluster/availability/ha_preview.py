@@ -64,12 +64,14 @@ def _known(entry: dict[str, object]) -> dict[str, object]:
 
 def _summary(forecast: Forecast, guests: list[GuestForecast], endangered: str) -> str:
     counts: Counter[str | None] = Counter(
-        guest.cause if guest.cause in {"memory", "master", "unmanaged"} else guest.outcome for guest in guests
+        guest.cause if guest.cause in {"memory", "master", "unknown", "unmanaged"} else guest.outcome
+        for guest in guests
     )
     labels = {
         "restarted": "restarted",
         "memory": "restarted without enough memory",
         "master": "uncertain",
+        "unknown": "not checked on the target",
         "moved": "moved while stopped",
         "down": "down",
         "unmanaged": "down and not managed",
@@ -105,10 +107,11 @@ _GUEST: Final = Object(
             description=(
                 "The kind of problem. 'storage' includes devices; with 'memory' HA tries the start. With"
                 " 'master', the outcome does not hold under a master of Proxmox VE or of an older version."
+                " 'start': the target's start check fails; 'unknown': it has no result."
             ),
             enum=(
                 *("memory", "storage", "rules", "nodes", "quorum"),
-                *("unprotected", "unmanaged", "disarmed", "error", "master"),
+                *("unprotected", "unmanaged", "disarmed", "error", "master", "start", "unknown"),
             ),
             optional=True,
         ),
