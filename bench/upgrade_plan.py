@@ -14,6 +14,7 @@ from unittest.mock import patch
 from quorate.cfs.client import Cfs, Member
 from quorate.config.maintenance.upgrade import Options
 from quorate.drain.facts import ClusterFacts
+from quorate.guests.core.start_check import StartResult
 from quorate.node.host import Host
 from quorate.upgrade.planner import Plan, plan_nodes
 from quorate.upgrade.survey import Survey
@@ -42,13 +43,18 @@ def main(node_count: int, guest_count: int) -> None:
     status_of_all = Cfs.status_of_all
     with (
         patch.object(Cfs, "members", lambda _: members),
+        patch(
+            "quorate.protection.snapshot.check_on",
+            lambda _h, _n, vmids, _p: dict.fromkeys(vmids, StartResult()),
+        ),
         patch.object(Cfs, "rrd_dump", lambda _: usage),
         patch.object(
             Cfs, "status_of_all", lambda cfs, key: sizes if "static" in key else status_of_all(cfs, key)
         ),
     ):
         started = time.process_time()
-        plan = Plan(Options(), plan_nodes(ClusterFacts(host), surveys, Options(), lambda _: ()))
+        facts = ClusterFacts(host)
+        plan = Plan(Options(), facts.checked(lambda: plan_nodes(facts, surveys, Options(), lambda _: ())))
         plan.lines()
         plan.to_api()
         seconds = time.process_time() - started

@@ -14,6 +14,7 @@ from quorate.config.availability.ha import resource_id
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.drain.planner import Move, Resident, Targets, plan_moves
+from quorate.drain.target_checks import TargetChecks
 from quorate.guests.core.config.store import check_lock
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import managed_guests
@@ -47,6 +48,8 @@ class ClusterFacts:
         self._managed, self._replicas = managed_guests(self._cfs), read_replicas(self._cfs)
         self._constraints = compile_rules(apply_groups(self.view.config).rules, self.view.members)
         self._config_blocker = self._preview.guests.blocker_reader()
+        self._starts = TargetChecks(self._snapshot)
+        self.checked = self._starts.checked
         self._config = lru_cache(maxsize=16)(self._read_config)
         self._locations = {
             sid: self.view.owners[sid]
@@ -78,10 +81,14 @@ class ClusterFacts:
             return self._blocker(guest, target, with_local_disks) or further_blocker(guest, target)
 
         closed = {other: self._why_closed(other) for other in sorted(self.view.members.keys() - {node})}
-        return plan_moves(residents, self._targets(closed, preferred), blocker)
+        targets = self._targets(closed, preferred)
+        return self.checked(lambda: self._starts.marked(plan_moves(residents, targets, blocker)))
 
     def plan_return(self, node: str, vmids: Collection[int], starting: Collection[int] = ()) -> list[Move]:
         """Plan the moves of guests back to their node. ``starting``: those that are to be started there."""
+        return self.checked(lambda: self._starts.marked(self._plan_return(node, vmids, starting)))
+
+    def _plan_return(self, node: str, vmids: Collection[int], starting: Collection[int]) -> list[Move]:
 
         def blocker(guest: Resident, target: str) -> str | None:
             return self._blocker(guest, target, with_local_disks=True)
@@ -179,10 +186,10 @@ class ClusterFacts:
         if guest.is_managed and agent is not None and agent.unavailable is not None:
             return agent.unavailable
         cause = self._config_blocker(Guest("", guest.kind), file, node)
-        if cause is None and guest.is_running:
-            cause = next(self._snapshot.config_blockers(file.current.values, node), None)
         if cause is None and guest.is_live:
             cause = self._live_blocker(guest, file, node, with_local_disks)
+        if cause is None and guest.is_running:
+            cause = self._starts.blocker(guest.vmid, node)
         return cause
 
     def _live_blocker(

@@ -143,7 +143,8 @@ def make_plan(host: Host, nodes: Sequence[str], options: Options, files: Sequenc
         return [] if offline else readiness.stop_objections(host, node)
 
     ordered = {node: surveys[node] for node in order}
-    return Plan(options, plan_nodes(ClusterFacts(host), ordered, options, objections), offline)
+    facts = ClusterFacts(host)
+    return Plan(options, facts.checked(lambda: plan_nodes(facts, ordered, options, objections)), offline)
 
 
 def plan_nodes(

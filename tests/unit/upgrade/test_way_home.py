@@ -16,6 +16,7 @@ from quorate.config.maintenance.upgrade import Options
 from quorate.doctor.checks.updates import check_planned_work
 from quorate.drain import mover, workflow
 from quorate.drain.facts import ClusterFacts
+from quorate.guests.core.start_check import Blocker, StartResult
 from quorate.upgrade.planner import plan_nodes
 from quorate.upgrade.survey import Survey
 from tests.unit.api.cluster_world import N1, QEMU_100, World
@@ -68,6 +69,13 @@ def host(tmp_path, monkeypatch):
     cluster.add(101, "cores: 1\n")
     (tmp_path / "run/lock").mkdir(parents=True)
     monkeypatch.setattr("quorate.protection.snapshot.cluster_state_of", lambda _: ClusterState(cluster))
+    cluster.starts = {}
+    monkeypatch.setattr(
+        "quorate.protection.snapshot.check_on",
+        lambda _host, node, vmids, _purpose: {
+            vmid: cluster.starts.get((vmid, node), StartResult()) for vmid in vmids
+        },
+    )
     clock = Mock(monotonic=lambda: sum(slept), sleep=Mock(side_effect=slept.append), now=lambda: 1795353692)
     return Mock(node="n1", cfs=cluster, settings=Settings(root=tmp_path), clock=clock)
 
@@ -115,10 +123,10 @@ def test_node_with_less_memory_takes_what_fits_and_stays_drained(host, moved):
     assert workflow.undrain(host, move_home=False) == "not at home: 101 (on n2)"
 
 
-def test_return_waits_for_the_first_status_after_a_boot(host, moved):
+def test_return_waits_for_the_storages_after_a_boot(host, moved):
     host.cfs.add(100, DISK)
-    status = {key: host.cfs.usage.pop(key) for key in ["pve-storage-9.0/n1/local"]}
-    host.clock.sleep.side_effect = lambda _: host.cfs.usage.update(status)
+    host.cfs.starts[100, "n1"] = StartResult((Blocker("scsi0", "storage 'local' is not mounted"),))
+    host.clock.sleep.side_effect = lambda _: host.cfs.starts.clear()
     assert (workflow.undrain(host), moved, host.clock.sleep.call_count) == ("", [100, 101], 1)
 
 
@@ -129,6 +137,19 @@ def test_plan_of_an_update_refuses_a_locked_guest_unless_the_drain_waits_for_it(
     surveys = {"n2": Survey(running=[100])}
     (plan,) = plan_nodes(ClusterFacts(host), surveys, Options(reboot="always"), lambda _: ())
     assert [move.target for move in plan.moves] == [target]
+
+
+def test_plan_avoids_a_node_that_fails_the_start_check_and_names_one_without_a_result(host):
+    host.cfs.remove(drain_file("n1"))
+    host.cfs.add(100, ROOTFS, "lxc")
+    host.cfs.starts = {
+        (100, "n1"): StartResult((Blocker("", "no LXC"),)),
+        (101, "n1"): StartResult(unknown="silent"),
+    }
+    assert [move.describe() for move in ClusterFacts(host).plan("n2", [100, 101], with_local_disks=True)] == [
+        "ct:100: cannot move (n1: no LXC; n3: offline)",
+        "vm:101: migrates live to n1, NOT CHECKED (silent)",
+    ]
 
 
 def test_guests_leave_an_older_node_with_commands_that_it_has(host, monkeypatch):

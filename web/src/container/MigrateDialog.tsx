@@ -6,6 +6,7 @@ import { useState, type ReactElement } from "react";
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import { useTasks } from "../app/tasksContext";
+import { StartCheck } from "../guest/StartCheck";
 import { lackOf } from "../logic/guest";
 import { Failure } from "../shared/Failure";
 import { ChoiceField } from "../shared/fields";
@@ -55,6 +56,7 @@ export function MigrateContainerDialog({ node, vmid, label, onClose }: { node: s
               />
             </>
           )}
+          {target !== "" && <StartCheck key={target} node={target} vmid={vmid} purpose="start" />}
           {partners.length > 0 && <Alert variant="info" isInline component="p" title={`An HA rule moves these with it: ${partners.join(", ")}`} />}
           {refused.length > 0 && (
             <ul className="q-subtle" aria-label="Nodes that cannot take it">

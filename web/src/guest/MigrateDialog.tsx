@@ -11,6 +11,7 @@ import { lackOf } from "../logic/guest";
 import { CheckField, ChoiceField } from "../shared/fields";
 import { Failure } from "../shared/Failure";
 import { FormDialog } from "../shared/FormDialog";
+import { StartCheck } from "./StartCheck";
 
 export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vmid: string; label: string; onClose: () => void }): ReactElement {
   const tasks = useTasks();
@@ -77,6 +78,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
           )}
           {isRunning && mayRestart && <CheckField label="Restart it" hint="For a node that runs Proxmox VE, or has another CPU." value={isRestart} onChange={setRestart} />}
           {lacksRestart && <Alert variant="warning" isInline component="p" title={`${target} runs Proxmox VE, so the VM can only move stopped or by a restart.`} />}
+          {target !== "" && <StartCheck key={target} node={target} vmid={vmid} purpose={isRunning && !isRestart ? "migration" : "start"} />}
           {partners.length > 0 && <Alert variant="info" isInline component="p" title={`An HA rule moves these with it: ${partners.join(", ")}`} />}
           {hindrances.map((text) => (
             <Alert key={text} variant="danger" isInline component="p" title={text} />

@@ -12,9 +12,11 @@ from quorate.guests.core.cloning import Cloner, CloneRequest
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
+from quorate.guests.core.start_check import Purpose
 from quorate.guests.migration import recovery
 from quorate.guests.migration.disks import storages_of
 from quorate.guests.migration.protocol import MigrationError, Phase
+from quorate.guests.migration.target_check import start_blocker
 from quorate.guests.migration.vm import task
 from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.guests.migration.vm.preconditions import Situation
@@ -161,7 +163,11 @@ class VirtualMachine:
     def relocation_blocker(self, target: str) -> str | None:
         file, storages = read_config(self._host, self.vmid), storages_of(self._host)
         blockers = node_blockers(file, storages, [target], owner=self._host.node, recovery=False)
-        return blockers.get(target) or task.proxmox_blocker(self._host, self.vmid, target)
+        return (
+            blockers.get(target)
+            or task.proxmox_blocker(self._host, self.vmid, target)
+            or start_blocker(self.config, target, Purpose.RECOVERY)
+        )
 
     def migrate(self, options: MigrationOptions) -> None:
         task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin(), self)

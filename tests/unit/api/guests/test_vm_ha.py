@@ -160,6 +160,10 @@ def test_relocation_shuts_the_vm_down_only_if_it_can_move(cluster, monkeypatch):
     (cluster.mount / "storage.cfg").write_text("dir: disks\n\tpath /disks\n\tcontent images\n\tnodes n1,n2\n")
     with pytest.raises(GuestError, match="storage 'disks' is not available"):
         actions.migrate_task(cluster.host, 100, "n3", online=False, from_ha=True)
+    results = iter(["no bridge", None])
+    monkeypatch.setattr("quorate.guests.workflows.virtual_machine.start_blocker", lambda *_: next(results))
+    with pytest.raises(GuestError, match="no bridge"):
+        actions.migrate_task(cluster.host, 100, "n2", online=False, from_ha=True)
     assert cluster.direct == []
     actions.migrate_task(cluster.host, 100, "n2", online=False, from_ha=True)
     assert [call[0] for call in cluster.direct] == ["shutdown", "migrate"]

@@ -23,6 +23,7 @@ from quorate.guests.migration.protocol import MigrationError, Phase, Place, migr
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.target_check import check_start_on
 from quorate.node.host import Host
 
 SHUTDOWN_TIMEOUT: Final = 180
@@ -57,6 +58,7 @@ def run(
     with failing():
         shared = guest.shared_volumes(file, options)
     require_same_storage(host, node, address, shared, in_use=shared if running else ())
+    check_start_on(config, node, restarts=running, is_mapped=bool(options.mapping))
     say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
     if to_proxmox:
         say(f"node '{node}' runs Proxmox VE")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
@@ -21,7 +22,11 @@ from quorate.guests.qemu.hardware.machine_type import created_by_release
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
+from quorate.schema.properties import properties
 from quorate.storage.storages import Storages
+
+_OWN_DRIVE_OPTIONS: Final = {"ide": ("iothread", "ro"), "sata": ("iothread", "ro"), "virtio": ("ssd",)}
+"""By bus, those that only quorate accepts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +72,10 @@ class ColdVm:
                 "Proxmox VE knows only the standard layout, and no option for it: prepare the guest for that"
                 f" layout if it has the legacy one, then run 'qm set {self.vmid} --delete layout,meta'"
             )
+        for key, text in file.current.values.items():
+            for name in _OWN_DRIVE_OPTIONS.get(key.rstrip("0123456789"), ()):
+                if name in properties(text, "file"):
+                    yield f"Proxmox VE would drop the drive '{key}', which has '{name}': remove that option"
         if "vmstate" in file.current.values:
             yield "it is hibernated, and Proxmox VE's QEMU may not load that: start it, and shut it down"
         for name in file:

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from typing import Final
 
+from quorate.cfs.client import Guest
 from quorate.config.guest import GuestFile
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
 from quorate.guests.core.replicas.snapshots.target import after_direct_writes
+from quorate.guests.core.start_check import Purpose
 from quorate.guests.lxc.config import changes
-from quorate.guests.lxc.config.idmap import id_map
-from quorate.guests.lxc.config.options import MountPoint, MountType, devices, mount_points, nics
+from quorate.guests.lxc.config.options import MountPoint
 from quorate.guests.lxc.disks import mounts, tree_copy, volumes
 from quorate.guests.lxc.jail.sandbox import sandbox
 from quorate.guests.lxc.run import cleanup, control
-from quorate.guests.lxc.run.prerequisites import node_problems
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.container.transfers import delete_temporary_snapshots
@@ -27,9 +26,11 @@ from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.protocol import MigrationError, QuorumLostError
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.target_check import blocker_text, without_local_volumes
+from quorate.guests.start.prediction import Predictor
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
-from quorate.storage.names import StorageError, guest_of, parse_volume_id
+from quorate.storage.names import guest_of, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.tools import require_tool
 
@@ -61,11 +62,9 @@ class ContainerDestination(TargetNode):
                 require_tool("rsync", f"node '{self._host.node}' cannot receive files")
             for name in storages:
                 Storages(self._host).activate(name)
-            problems = list(self._start_problems(GuestFile(text, self._vmid), shared)) if self.running else []
-        if problems:
-            raise MigrationError(
-                f"CT {self._vmid} could not start on node '{self._host.node}': {'; '.join(problems)}"
-            )
+            reason = self._start_blocker(GuestFile(text, self._vmid)) if self.running else None
+        if reason:
+            raise MigrationError(f"CT {self._vmid} could not start on node '{self._host.node}': {reason}")
         if replicated:
             self._known.before += replicated  # they stay if the migration fails
             self._known.save(self._host.settings)
@@ -196,21 +195,7 @@ class ContainerDestination(TargetNode):
         if self._stored_stage() is not Stage.RECEIVING:
             raise MigrationError("the target has given the migration up")
 
-    def _start_problems(self, file: GuestFile, shared: list[str]) -> Iterator[str]:
-        changes.commit(file, self._vmid, changes.pending_changes(file))  # as the start will
-        conf, at = file.current.values, self._host.settings.at
-        yield from node_problems(self._host.settings, id_map(file.current))
-        for nic in nics(conf):
-            if nic.bridge is not None and not at(f"/sys/class/net/{nic.bridge}").exists():
-                yield f"bridge '{nic.bridge}' of {nic.key} does not exist"
-        for device in devices(conf):
-            if not at(device.path).exists():
-                yield f"device '{device.path}' of {device.key} does not exist"
-        for point in mount_points(conf):
-            if point.type is not MountType.VOLUME and not at(point.volume).exists():
-                yield f"'{point.volume}' of {point.key} does not exist"
-            elif point.volid in shared:
-                try:
-                    Storages(self._host).info(point.volume)
-                except StorageError as err:
-                    yield str(err)
+    def _start_blocker(self, file: GuestFile) -> str | None:
+        host, guest = self._host, Guest(self._known.source, self.kind)
+        result = Predictor(host).check(self._vmid, guest, file, Purpose.MIGRATION)
+        return blocker_text(without_local_volumes(result, Storages(host), changes.coming(file)))

@@ -28,6 +28,7 @@ from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.routes import identity_blockers, stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.target_check import check_start_on
 from quorate.guests.migration.vm.task import Begin, known_proxmox_blockers, logged, runs_cold, supervised
 from quorate.guests.replication.run import update_replica
 from quorate.node.host import Host
@@ -87,6 +88,8 @@ def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> t
         say(f"use dedicated network address for sending migration traffic ({address})")
     in_use = [point.volume for point in mount_points(file.current.values) if running]
     require_same_storage(host, target, address, plan.shared, in_use=in_use)
+    if not running:  # otherwise the target checks it
+        check_start_on(guest.config, target, restarts=False, is_mapped=bool(options.mapping))
     say(f"starting migration of CT {vmid} to node '{target}' ({address})")
     for volid in plan.shared:
         say(f"volume '{volid}' is on shared storage '{volid.partition(':')[0]}'")

@@ -9,14 +9,13 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import replace
 from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
-from quorate.cfs.client import CfsError
 from quorate.cfs.peers import proxmox_nodes
 from quorate.guests.core.config.reader import LABELS
 from quorate.guests.core.config.store import ConfigStore
@@ -32,6 +31,7 @@ from quorate.guests.migration.protocol import MigrationError, Phase, Place, migr
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.target_check import check_start_on
 from quorate.guests.migration.vm.hardware import running_hardware
 from quorate.guests.migration.vm.memory import allowed_speed, limits
 from quorate.guests.migration.vm.preconditions import Situation
@@ -42,7 +42,6 @@ from quorate.guests.qemu.agent.guest_agent import trims_copied_disks
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.disks.tpm_export import allocate_clusters
 from quorate.guests.qemu.disks.trim import trim_there
-from quorate.guests.qemu.host import node_support
 from quorate.guests.qemu.hotplug.live import prepare_migration
 from quorate.guests.qemu.qmp.monitor import Monitor
 from quorate.guests.qemu.run.run_state import require_sendable
@@ -211,11 +210,6 @@ def _prepare(
         if running or not wishes.force:
             raise MigrationError(f"can't migrate VM: {'; '.join(blockers)}")
         say(f"the VM will not start on the target: {'; '.join(blockers)}")
-    if not running:
-        with suppress(CfsError):  # the next step needs the cluster file system too, and reports it
-            published = host.cfs.status_of_all(node_support.KEY)
-            if reason := node_support.unsupported(conf, published).get(wishes.target):
-                host.out.warning(f"the VM will not start on node '{wishes.target}': {reason}")
     replica = None
     if guest is not None and wishes.target in situation.replicas:
         address = target_address(host, wishes.target, network)
@@ -231,6 +225,10 @@ def _prepare(
     check_connection(host, wishes.target, address)
     in_use = [disk.file for disk in situation.disks if running and disk.is_attached]
     require_same_storage(host, wishes.target, address, (disk.file for disk in situation.disks), in_use=in_use)
+    if not running:  # otherwise the target's launch checks it, before the guest is affected
+        check_start_on(
+            ConfigStore(host, vmid, "qemu"), wishes.target, restarts=False, is_mapped=bool(wishes.mapping)
+        )
     say(f"starting migration of VM {vmid} to node '{wishes.target}' ({address})")
     for disk in plan.local:
         say(f"found local disk '{disk.file}' ({disk.why})")
