@@ -20,7 +20,7 @@ from quorate.storage.attempts import Attempt, fingerprint
 from quorate.storage.backends.table import DRIVERS
 from quorate.storage.space import SpaceError
 from quorate.storage.status import missing_tools
-from quorate.storage.usage import Dataset, Directory, IscsiTarget, Status
+from quorate.storage.usage import Dataset, Directory, IscsiTarget, Status, ThinPool, VolumeGroup
 
 KINDS: Final = tuple(DRIVERS)
 RETRY_INTERVAL: Final = 120.0
@@ -43,7 +43,8 @@ def needs_activation(storage: Storage, status: Status, attempt: Attempt, mounted
         return status.space.absent
     if attempt.fingerprint == fingerprint(storage, status, mounted):
         return bool(attempt.failure)
-    return isinstance(place, Directory | Dataset)  # these respond even without their directories or mounts
+    # These respond even without their directories or mounts, or when another one has taken their name
+    return isinstance(place, Directory | Dataset | VolumeGroup | ThinPool)
 
 
 class Activator:
