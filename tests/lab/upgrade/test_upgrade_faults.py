@@ -117,6 +117,7 @@ def test_limited_user_pauses_skips_and_aborts_and_dpkg_is_not_interrupted(lab):
     assert api("POST", "/cluster/upgrade/pause") is None
     assert read_run(n2)["state"] == "pausing"
     assert api("POST", "/cluster/upgrade/skip", node="n1") == 500
+    assert api("POST", "/cluster/upgrade/accept") == 500  # there is no fault to accept
     assert api("POST", "/cluster/upgrade/resume") is None
     assert api("POST", "/cluster/upgrade/skip", node="n3") is None
     assert api("POST", "/cluster/upgrade/abort") is None

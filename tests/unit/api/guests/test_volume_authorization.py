@@ -15,7 +15,7 @@ from quorate.api.operations.nodes.storage import access as storage_access
 from quorate.guests.lxc.config import catalog
 from quorate.guests.qemu import options
 from quorate.guests.qemu.config.drives import MODELS
-from quorate.schema import ROOT_ONLY, ApiError, Boolean, Integer, Number, PropertyString, String
+from quorate.schema import ROOT_ONLY, ApiError, Boolean, Check, Integer, Number, PropertyString, String
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
 from tests.unit.api.tenant_world import MARKER, OTHER_DISK, VM, config_text, status_of
@@ -202,6 +202,9 @@ def test_every_operation_parameter_is_classified():
     unclassified = []
     for operation in OPERATIONS:
         if "/firewall/" in operation.path:  # rules name addresses and ports
+            continue
+        if operation.path.endswith(("{storage}/relocate", "{storage}/accept")):  # as for defining a storage
+            assert operation.permission == Check("/storage", ("Datastore.Allocate",))
             continue
         for name, declared in operation.parameters.items():
             is_option = "scsi0" in operation.parameters and declared is options.OPTIONS.get(name)
