@@ -438,10 +438,10 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         | {
             "after_direct_writes": nothing,
             "announce_volume": Process.announce_volume,
-            "node_problems": lambda *_: (),
             "require_tool": nothing,
             "sandbox": lambda *_: nullcontext(Sandbox([], "")),
         },
+        target.ContainerDestination: {"_start_blocker": nothing},
         tree_copy: {
             "opened_volume": lambda host, *_, **__: nullcontext(Namespace(fd=0, host=host)),
             "flush": lambda mount: mount.host.flush(),

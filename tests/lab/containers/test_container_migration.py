@@ -113,7 +113,7 @@ def test_target_is_checked_before_the_container_is_stopped(ct):
     shell(ct.node, "ip link add only1 type bridge")
     ct.create("--net0", "name=eth0,bridge=only1", "--start", "1")
     init = ct.init()
-    assert "bridge 'only1' of net0 does not exist" in ct.refusal("migrate", "n2", "--restart")
+    assert "net0: bridge 'only1' does not exist" in ct.refusal("migrate", "n2", "--restart")
     assert (ct.init(), "lock:" in ct.config()) == (init, False)
 
 

@@ -1,5 +1,7 @@
 """``ha-manager protect`` on three nodes, and the findings when what it has set up breaks. In order."""
 
+import re
+
 import pytest
 
 from lab import wait_for
@@ -33,7 +35,9 @@ def nodes(laboratories, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def expected(allow_warnings):
-    allow_warnings(f"{NODE_FAILURE}|could not notify via|space of storage|replication job error|:vzdump:")
+    allow_warnings(
+        f"{NODE_FAILURE}|could not notify via|space of storage|replication job error|:vzdump:|read-only"
+    )
 
 
 def mails(node):
@@ -87,6 +91,29 @@ def test_protect_from_another_node_makes_guests_green_and_is_idempotent(nodes):
     sh(n1, "qm set 101 --scsi1 shared:0.01")
     assert "without scsi1" in protection(n1, 101)["backup"]["text"]
     assert "back it up to 'shared' now" in sh(n1, "ha-manager protect 101 --backup shared")
+
+
+def test_answer_follows_the_start_check_of_the_target(nodes):
+    n1, _, n3 = nodes
+    snippet = "/var/lib/vz/snippets/u.yml"
+
+    def answer():
+        sh(n1, "pvecm health --refresh || true")
+        return "{state}: {text}".format(**protection(n1, 101)["failover"])
+
+    sh(n1, f"install -D /dev/null {snippet}; cp /etc/pve/qemu-server/101.conf /root")
+    lines = "ide2: shared:101/vm-101-cloudinit.raw,media=cdrom\ncicustom: user=local:snippets/u.yml"
+    sh(n1, f"echo '{lines}\n[PENDING]\ncores: 1024' >> /etc/pve/qemu-server/101.conf")
+    try:
+        assert re.match(r"error: HA would choose n3, where it cannot start: .*u\.yml", answer())
+        sh(n3, f"install -D /dev/null {snippet}; mount -o remount,bind,ro /mnt/shared")
+        assert re.match(r"(?i)error: .*read-only", answer())
+        wait_findings(n1, "STORAGE_READ_ONLY storage/n3/shared")
+        sh(n3, "mount -o remount,bind,rw /mnt/shared")
+        assert re.match(r"ok: restarts on n3.*without the pending changes: MAX", answer())
+    finally:
+        sh(n3, "mount -o remount,bind,rw /mnt/shared")
+        sh(n1, "cp /root/101.conf /etc/pve/qemu-server; pvecm health --refresh || true")
 
 
 def test_snapshot_that_cannot_travel_and_a_target_in_maintenance_are_named(nodes):

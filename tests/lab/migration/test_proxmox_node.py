@@ -114,6 +114,21 @@ def test_migrateall_moves_a_stopped_vm_and_restarts_a_container(lab):
     assert Ct(n2, 200).sh("cat /file /data/file") == "root\ndata"
 
 
+def test_container_keeps_running_if_the_target_lacks_its_bridge(lab):
+    n1 = lab.nodes[0]
+    create_ct(n1)
+    sh(n1, "ip link add only1 type bridge; pct set 200 --net1 name=eth1,bridge=only1")
+    init = Ct(n1, 200).init()
+    assert "bridge 'only1' does not exist" in sh(n1, "pct migrate 200 n2 --restart", fails=True)
+    assert Ct(n1, 200).init() == init != ""
+
+
+def test_drive_option_that_only_quorate_has_is_refused(lab):
+    n1 = lab.nodes[0]
+    sh(n1, "qm create 100 --virtio0 local:0.001,ssd=1")
+    assert "would drop the drive 'virtio0'" in sh(n1, "qm migrate 100 n2", fails=True)
+
+
 def test_refusals_come_before_anything_is_stopped(lab):
     n1, n2 = lab.nodes
     create_vm(n1, "--layout legacy")

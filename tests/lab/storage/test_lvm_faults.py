@@ -386,6 +386,9 @@ def test_volume_chain_is_run_copied_and_freed_as_a_whole(run):
         assert [(each["volid"], each["format"]) for each in storages.volumes("thick")] == [(volid, "qcow2")]
         info = storages.info(volid)
         assert (info.format, info.size, active()) == ("qcow2", 8 * MIB, 0)
+        driver = storages.driver("thick")
+        driver.activate_volume = None  # a start check must not need it
+        driver.check_exists(driver.parse_name("vm-100-disk-0.qcow2"))
         storages.activate_volume(volid)
         assert active() == 2
         storages.deactivate_volume(volid)

@@ -181,7 +181,7 @@ def test_ha_start_does_without_a_missing_iso_and_a_pending_local_disk(vm, capsys
     assert (vm.state, vm.config.to_text()) == ("running", file.to_text())
     warnings = capsys.readouterr().err
     assert "empty drive 'ide2'" in warnings
-    assert "without the pending changes, since 'virtio1'" in warnings
+    assert "without the pending changes: 'virtio1'" in warnings
 
 
 def test_ha_stop_ignores_the_config_lock(vm):
