@@ -17,6 +17,7 @@ from quorate.base.process.units import unconfined
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import Attempt, fingerprint
+from quorate.storage.backends.iscsi.recovery import broken_sessions
 from quorate.storage.backends.table import DRIVERS
 from quorate.storage.space import SpaceError
 from quorate.storage.status import missing_tools
@@ -25,6 +26,8 @@ from quorate.storage.usage import Dataset, Directory, IscsiTarget, Status, ThinP
 KINDS: Final = tuple(DRIVERS)
 RETRY_INTERVAL: Final = 120.0
 """Seconds between attempts for one storage; each costs a Python start."""
+BROKEN_SESSION_INTERVAL: Final = 20.0
+"""The same while an iSCSI session is down: it may need help, and its guests get I/O errors after 120 s."""
 MAX_RUNNING: Final = 4
 SLOW_AFTER: Final = 15.0
 """Seconds after which an attempt no longer counts against `MAX_RUNNING`, so it cannot starve the others."""
@@ -69,7 +72,7 @@ class Activator:
         self._attempts = {
             name: when
             for name, when in self._attempts.items()
-            if now - when < RETRY_INTERVAL and storages.get(name) == self._due.get(name)
+            if now - when < self._interval(storages.get(name)) and storages.get(name) == self._due.get(name)
         }
         self._due = dict(storages)
         self._last = {name: when for name, when in self._last.items() if name in storages}
@@ -82,6 +85,12 @@ class Activator:
                 self._attempts[name] = self._last[name] = now
                 with raising(OSError, CommandError):
                     self._running[name] = start(self._command(name))
+
+    def _interval(self, storage: Storage | None) -> float:
+        if storage is None or storage.kind != "iscsi":
+            return RETRY_INTERVAL
+        is_broken = broken_sessions(self._settings, str(storage.options.get("target")))
+        return BROKEN_SESSION_INTERVAL if is_broken else RETRY_INTERVAL
 
     def _command(self, name: str) -> list[str]:
         return unconfined(

@@ -6,6 +6,7 @@ import ipaddress
 import re
 from typing import Final
 
+from quorate.storage.backends.iscsi.recovery import remove_stale_lock
 from quorate.storage.names import StorageError
 from quorate.storage.tools import ToolError, require_tool, run_tool
 
@@ -67,6 +68,7 @@ def scan_iscsi(portal: str) -> list[dict[str, str]]:
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     argv = ["iscsiadm", "--mode", "discovery", "--type", "sendtargets", "--op", "nonpersistent"]
     what = f"unable to list the targets of '{portal}'"
+    remove_stale_lock()
     text = run_tool([*argv, "--portal", address], what, timeout=TIMEOUT, accept=(0, _NO_RECORDS)).stdout
     targets: dict[str, list[str]] = {}
     for found, target in re.findall(r"^(\S+),-?\d+ (\S+)$", text, re.MULTILINE):

@@ -10,7 +10,7 @@ from typing import Final
 from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.storage.backends.block import BlockDriver
-from quorate.storage.backends.iscsi import guest_luns
+from quorate.storage.backends.iscsi import guest_luns, recovery
 from quorate.storage.backends.iscsi.identity import LunNames
 from quorate.storage.backends.iscsi.portals import PortalHistory
 from quorate.storage.backends.iscsi.target import BY_ID, Lun, Target
@@ -35,6 +35,7 @@ class IscsiDriver(BlockDriver):
         self._connect(discover=False)
 
     def activate_unattended(self) -> None:
+        recovery.restart_stuck_daemon(self.host.settings, self.target.name)
         self._connect(discover=True)
 
     def check_serving(self) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.waiting import wait_until
-from quorate.storage.backends.iscsi import multipath, users
+from quorate.storage.backends.iscsi import multipath, recovery, users
 from quorate.storage.names import StorageError
 from quorate.storage.stall import POLL_INTERVAL
 from quorate.storage.tools import ToolError, require_tool, run_tool
@@ -307,6 +307,7 @@ def _discovery(portal: Portal) -> list[str]:
 
 
 def _iscsiadm(arguments: list[str], what: str, *harmless: int) -> str:
+    recovery.remove_stale_lock()
     return run_tool(["iscsiadm", *arguments], what, timeout=COMMAND_SECONDS, accept=(0, *harmless)).stdout
 
 
