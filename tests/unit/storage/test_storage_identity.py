@@ -222,3 +222,44 @@ def test_sandbox_of_the_status_daemon_is_not_reported_as_read_only(tmp_path):
     answer = Answer(text="/home/vms\ndd: failed to open 'x': Read-only file system\n")
     assert "read-only" in write_probe.refusal(storage, answer, ())
     assert write_probe.refusal(storage, answer, ("/home",)) == ""
+
+
+@pytest.mark.parametrize("was_known", [True, False])
+def test_accepting_a_shared_directory_refuses_the_old_one_on_other_nodes(tmp_path, was_known):
+    node = Node(tmp_path, "dir", "path /data\n shared 1")
+    (tmp_path / "etc/pve/nodes/n2").mkdir()
+    other = Storages(Host(settings=node.host.settings, node="n2", run=node.run)).driver("data")
+    node.driver.activate()
+    if was_known:
+        other.activate()
+    node.empty()
+    node.driver.accept_identity()
+    node.data.rename(tmp_path / "replacement")
+    (tmp_path / "original").rename(node.data)
+    with pytest.raises(StorageError, match="marker"):
+        other.activate()
+    node.data.rename(tmp_path / "original")
+    (tmp_path / "replacement").rename(node.data)
+    other.activate()
+
+
+def test_shared_directory_is_not_accepted_while_it_is_unmounted(tmp_path):
+    node = Node(tmp_path, "dir", "path /data\n shared 1")
+    node.driver.activate()
+    node.empty()
+    node.write("proc/mounts", "/dev/sda / ext4 rw 0 0\n")
+    with pytest.raises(StorageError, match="mount it first"):
+        node.driver.accept_identity()
+    with pytest.raises(StorageError, match="marker"):
+        node.driver.activate()
+
+
+def test_rotated_backup_share_needs_only_a_copy_of_the_marker(tmp_path):
+    node = Node(tmp_path, "nfs", f"{KINDS['nfs'][0]}\n content backup")
+    node.driver.activate()
+    (marker,) = node.data.glob(".quorate-storage-*")
+    node.empty()
+    with pytest.raises(StorageError, match="marker"):
+        node.driver.activate()
+    marker.touch()
+    node.driver.activate()

@@ -72,13 +72,21 @@ class Marker:
     def accept(self) -> None:
         """Make what is there now the storage. Other copies of a share, with the old marker, stop counting."""
         host, old = self.host, self.recorded()
-        if self.storage.shared and not traits_of(self.storage.kind).is_share:
-            records.forget(host.cfs, self.name)
+        is_shared_directory = self.storage.shared and not traits_of(self.storage.kind).is_share
+        if is_shared_directory and not self._can_be_marked():
+            raise StorageError(
+                f"storage '{self.name}' is shared, but '{records.source(self.storage)}' is on this node's"
+                " root file system: mount it first, or run this command on a node that has mounted it"
+            )
         if self._can_be_marked():
             with suppress(OSError):  # read-only or full
                 self._mark(self.recorded())
+                if is_shared_directory and (identity := self.recorded()):
+                    records.write_for_all_nodes(host.cfs, self.name, self.storage, identity)
                 self.discard(old)
                 return
+        if is_shared_directory:
+            records.forget(host.cfs, self.name)
         records.write(host.cfs, host.node, self.name, self.storage, Identity())
 
     def recorded(self) -> Identity | None:

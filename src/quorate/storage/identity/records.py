@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.errors import raising
@@ -56,6 +57,13 @@ def write(cfs: Cfs, node: str, name: str, storage: Storage, identity: Identity) 
     with raising(StorageError, CfsError):
         cfs.make_directory(directory)
         cfs.write(f"{directory}/{name}", json.dumps(values).encode())
+
+
+def write_for_all_nodes(cfs: Cfs, name: str, storage: Storage, identity: Identity) -> None:
+    """Give a directory one identity on all nodes, including those that are offline. Raises StorageError."""
+    with raising(StorageError, OSError):
+        for node in filter(Path.is_dir, cfs.root.glob("nodes/*")):
+            write(cfs, node.name, name, storage, identity)
 
 
 def forget(cfs: Cfs, name: str, node: str = "*") -> None:
