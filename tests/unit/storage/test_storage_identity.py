@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -20,6 +21,7 @@ from quorate.storage.backends.ceph import rbd
 from quorate.storage.backends.ceph.client import CephClient
 from quorate.storage.backends.ceph.keys import CephKeys
 from quorate.storage.backends.files import shares, write_probe
+from quorate.storage.identity.monitoring import verified
 from quorate.storage.names import StorageError
 from quorate.storage.status import measure
 from quorate.storage.storages import Storages
@@ -263,3 +265,20 @@ def test_rotated_backup_share_needs_only_a_copy_of_the_marker(tmp_path):
         node.driver.activate()
     marker.touch()
     node.driver.activate()
+
+
+@pytest.mark.parametrize("refused", [["dd"], ["dd", "mktemp"]])
+def test_marker_of_another_owner_does_not_make_a_share_read_only(tmp_path, refused):
+    node = Node(tmp_path, "nfs", f"{KINDS['nfs'][0]}\n content backup")
+    node.driver.activate()
+    for tool in refused:
+        node.write(f"bin/{tool}", "#!/bin/sh\necho 'x: Permission denied' >&2; exit 1\n").chmod(0o755)
+
+    def ask(questions):
+        options = {"env": {"PATH": f"{tmp_path}/bin:/usr/bin:/bin"}, "text": True}
+        return {each.name: Answer(text=subprocess.check_output(each.argv, **options)) for each in questions}
+
+    storages = {"data": node.driver.storage}
+    responding = statuses(local_storages(storages, "n1"), {"/data"}, tmp_path, ask)
+    (status,), _ = verified(node.host.settings, "n1", storages, responding, ask)
+    assert bool(status.read_only) == ("mktemp" in refused)

@@ -50,7 +50,8 @@ def verified(
                     records.describe_missing_marker(name, storage, identity),
                 )
                 if has_disks or "backup" in storage.contents:
-                    writes[name] = write_probe.open_question(marker)
+                    content = settings.at(str(place_of(storage, "images" if has_disks else "backup")))
+                    writes[name] = write_probe.open_question(marker, content)
             if has_disks and (storage.shared or (place.mountpoint and name not in writes)):
                 writes[name] = write_probe.write_question(settings.at(str(place_of(storage, "images"))))
     questions = [*(question for question, _ in markers.values()), *writes.values()]

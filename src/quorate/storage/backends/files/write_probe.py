@@ -26,7 +26,10 @@ _HARMLESS: Final = (errno.ENOSPC, errno.EDQUOT, errno.ENOENT)
 _WRITE: Final = (
     f'cd -P "$1" && pwd && probe=$(mktemp -d {PREFIX}XXXXXXXXXXXX 2>&1) && rmdir "$probe" || echo "$probe"'
 )
-_OPEN: Final = 'cd -P "$1" && pwd && dd of="$2" conv=nocreat,notrunc count=0 2>&1 || true'
+_OPEN: Final = (
+    'said=$(cd -P "$2" && pwd && dd of="$3" conv=nocreat,notrunc count=0 2>&1);'
+    f' case "$said" in *": {os.strerror(errno.EACCES)}") {_WRITE};; *) printf "%s\\n" "$said";; esac'
+)
 _REFUSALS: Final = tuple(map(os.strerror, (errno.EROFS, errno.EACCES, errno.EPERM, errno.EIO)))
 
 
@@ -47,9 +50,13 @@ def write_question(directory: Path) -> Question:
     return Question(f"write {directory}", ("sh", "-c", _WRITE, "sh", str(directory)))
 
 
-def open_question(file: Path) -> Question:
-    """Return a query that only opens a file for writing, so that idle disks can sleep. NFS 3 may pass it."""
-    return Question(f"open {file}", ("sh", "-c", _OPEN, "sh", str(file.parent), file.name))
+def open_question(file: Path, directory: Path) -> Question:
+    """Return a query that only opens a file for writing, so that idle disks can sleep. NFS 3 may pass it.
+
+    Access to a copied file can be denied for its owner alone, as with root_squash. The query then writes to
+    ``directory``.
+    """
+    return Question(f"open {file}", ("sh", "-c", _OPEN, "sh", str(directory), str(file.parent), file.name))
 
 
 def refusal(storage: Storage, answer: Answer, ignored: tuple[str, ...]) -> str:
