@@ -120,6 +120,13 @@ HEALTH_BUSY = Line("health, 3,333 VMs", "%", None)
 HEALTH_VERDICT = Line("verdict, 10,000 VMs", "ms", Goal(100), scale=1e3)
 START_CHECKS = Line("start checks, 1,000", "%", Goal(2))
 START_CHECK_INTERVAL = Line("their interval", "s", None)
+VM_STARTS, CT_STARTS = (
+    (
+        Line(f"{tool} start, 0.4", "ms", None, scale=1e3),
+        Line(f"{tool} start, checked", "ms", Goal(1, Basis.LINE, line=f"{tool} start, 0.4"), scale=1e3),
+    )
+    for tool in ("qm", "pct")
+)
 UPDATE_BY_HAND = Line("update by hand", "s", None)
 UPDATE_NODE = Line("rolling update, node", "s", Goal(1.2, Basis.LINE, line=UPDATE_BY_HAND.name))
 UPDATE_PLAN = Line("plan 5,000 VMs, CPU", "s", Goal(2))
@@ -345,7 +352,7 @@ ONCE = (
     *COMMANDS,
     *BOOT_BEFORE,
     *BOOT_NOW,
-    *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT, START_CHECKS, START_CHECK_INTERVAL),
+    *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT, START_CHECKS, START_CHECK_INTERVAL, *VM_STARTS, *CT_STARTS),
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
     *(SYNC_SMALL, SYNC_LARGE),
     *BACKUPS,

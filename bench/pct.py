@@ -45,23 +45,23 @@ def pct(figures: Figures, rounds: int, report: Report, *, only: str = "") -> Non
     if only in "create":
         report("a node for pct create")
         with Lab(nodes=1) as lab:
-            _prepare(lab)
+            prepare_nodes(lab)
             _measure_creation(figures, lab.nodes[0], rounds, report)
     if only in "start":
         report("a node for pct")
         with Lab(nodes=1) as lab:
-            _prepare(lab)
+            prepare_nodes(lab)
             _measure_starts(figures, lab.nodes[0], rounds, report)
     if only in "cycle":
         report(f"three nodes with {CONTAINERS} containers")
         with Lab(nodes=3) as lab:
-            _prepare(lab)
+            prepare_nodes(lab)
             _measure_cycles(figures, lab, rounds, report)
     if only in "downtime":
         measure_downtime(figures, rounds, report)
 
 
-def _prepare(lab: Lab) -> None:
+def prepare_nodes(lab: Lab) -> None:
     form_cluster(lab, token=None)
     template = base64.b64encode(ensure_busybox_template().read_bytes()).decode()
     for node in lab.nodes:

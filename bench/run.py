@@ -93,7 +93,7 @@ def run(arguments: argparse.Namespace) -> int:
     if "realms" in parts:
         _try("realms", lambda: realms(next(iter(figures.values())), arguments.rounds, _say))
     if "start-checks" in parts:
-        _try("start-checks", lambda: start_checks(next(iter(figures.values())), _say))
+        _try("start-checks", lambda: start_checks(next(iter(figures.values())), arguments.rounds, _say))
     if "health" in parts:
         _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:

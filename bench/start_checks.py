@@ -1,4 +1,4 @@
-"""The part `start-checks`: what it costs a node to keep checking 1,000 managed guests that do not change."""
+"""The part `start-checks`: their cost for 1,000 managed guests that do not change, and for a single start."""
 
 from __future__ import annotations
 
@@ -6,13 +6,21 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench import lines
+from bench.compare import clone_of
 from bench.measure import Figures, Report
+from bench.pct import CREATE as CREATE_CONTAINER, prepare_nodes
 from lab import Lab
 from lab.cluster import form_cluster
 from lab.guests.checking_vm import PYTHON
 from lab.storage.shared import share
 
 GUESTS = 1000
+RELEASE = "366af23"
+STARTS = 4
+"""Per round, version and guest type."""
+CREATE_VM = """systemctl stop pve-health pvestatd; pvesm set local --content images,rootdir
+qm create 100 --scsi0 local:0.01 --net0 virtio,bridge=bench0 --memory 64 --freeze 1"""
+TIME_START = "t=$(date +%s%N); $0 start $1 >/dev/null; echo $(($(date +%s%N) - t)); $0 stop $1 >/dev/null"
 PREPARE = "systemctl stop pve-health pvestatd pve-ha-crm pve-ha-lrm; ip link add vmbr0 type bridge"
 CREATE = r"""
 import sys
@@ -63,7 +71,26 @@ print(after[0] - before[0], after[1] - before[1])
 """Runs the health daemon's loop for these checks alone, from the end of one pass to the end of the next."""
 
 
-def start_checks(figures: Figures, report: Report) -> None:
+def start_checks(figures: Figures, rounds: int, report: Report) -> None:
+    _starts(figures, rounds, report)
+    _idle_checks(figures, report)
+
+
+def _starts(figures: Figures, rounds: int, report: Report) -> None:
+    report(f"starts, in turn with a node of {RELEASE}")
+    with clone_of(RELEASE) as release, Lab(nodes=1, clone=release) as old, Lab(nodes=1) as new:
+        for lab in (old, new):
+            prepare_nodes(lab)
+            lab.nodes[0].run(["sh", "-ec", f"{CREATE_VM}; {CREATE_CONTAINER}", "200", "0.05"], timeout=120)
+        for number in range(1 + rounds * STARTS):
+            for guest, pair in ((("qm", "100"), lines.VM_STARTS), (("pct", "200"), lines.CT_STARTS)):
+                for lab, line in zip((old, new), pair, strict=True):
+                    nanoseconds = int(lab.nodes[0].run(["sh", "-ec", TIME_START, *guest], timeout=120).stdout)
+                    if number:  # the first fills the caches
+                        figures.add(line, nanoseconds / 1e9)
+
+
+def _idle_checks(figures: Figures, report: Report) -> None:
     with TemporaryDirectory() as directory, Lab(nodes=3) as lab:
         form_cluster(lab, token=None)
         share(Path(directory), lab.nodes, "/mnt/shared")
