@@ -299,6 +299,17 @@ def volumes_are_deactivated_after_every_exit(storage, can):
 
 
 @case
+def start_check_finds_the_volume_without_activating_it(storage, can):
+    create(virtio0=f"{storage}:0.004")
+    driver = type(storages.driver(storage))
+    with mock.patch.multiple(driver, activate_volume=None, map_volume=None, lock=None):
+        assert run(qm_program.main, "start", str(VM), "--dry-run") == (0, f"VM {VM} would start on n1.\n")
+    storages.free(read_config(host, VM).current.values["virtio0"].partition(",")[0])
+    assert "'virtio0': " in refusal("start", VM, "--dry-run")
+    assert "'virtio0': " in refusal("start", VM)
+
+
+@case
 def hibernated_vm_resumes_with_its_memory(storage, can):
     options, data = fill_memory()
     create(virtio0=f"{storage}:0.004", **options)

@@ -16,6 +16,7 @@ from quorate.guests.qemu.host import capabilities
 from quorate.guests.qemu.qmp.monitor import Monitor, ask, human_command
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.paths import PROGRAM
 from quorate.guests.qemu.run.release import release_node, vms_with_records
 from quorate.guests.qemu.run.runtime import wait_for_end
 from quorate.schema import ApiError
@@ -61,6 +62,8 @@ def test_custom_model_reaches_the_guest_and_doctor_misses_it(vm):
     vm.enter("prelaunch")
     seen = [cpu_property(vm.host, name) for name in ("aes", "popcnt", "kvm", "phys-bits", "vendor")]
     assert seen == [True, False, False, 39, "GenuineIntel"]
+    vm.host.settings.at(PROGRAM).parent.mkdir(parents=True, exist_ok=True)
+    vm.host.settings.at(PROGRAM).symlink_to(PROGRAM)
     assert review_requirements(vm.host) == []
     path.unlink()
     (trouble,) = review_requirements(vm.host)

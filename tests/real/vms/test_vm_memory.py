@@ -81,6 +81,6 @@ def test_no_tpm_waits_for_a_vm_that_does_not_start(host: Host) -> None:
     """systemd would refuse another one at the next start."""
     conf = creation.with_volumes(host, VMID, {**CONF, "tpmstate0": "local:1"}, [])
     with pytest.raises(GuestError, match="start failed"):
-        launch(host, VMID, {**conf, "args": "-drive file=/missing"})
+        launch(host, VMID, {**conf, "args": "-no-such-option"})
     with socket.socket(socket.AF_UNIX) as control, pytest.raises(OSError):
         control.connect(str(RuntimeFiles(host.settings, VMID).path("swtpm")))

@@ -177,6 +177,7 @@ def test_ha_start_does_without_a_missing_iso_and_a_pending_local_disk(vm, capsys
     file.current.values["ide2"] = "local:iso/gone.iso,media=cdrom"
     file.section("pending").values["virtio1"] = "spare:100/vm-100-disk-9.raw"
     write_config(vm.host, VMID, file)
+    Storages(vm.host).activate("spare")
     ha_start(vm)
     assert (vm.state, vm.config.to_text()) == ("running", file.to_text())
     warnings = capsys.readouterr().err
