@@ -94,6 +94,23 @@ def test_only_a_failed_start_check_is_worth_an_older_replica(doubt, target):
     assert cluster.fates("n1")["vm:100"][1] == target
 
 
+@pytest.mark.parametrize(
+    ("kind", "failing", "targets"),
+    [
+        ("failure", ["n3"], ["n2", "n2"]),
+        ("failure", ["n2", "n3"], ["n3", None]),
+        ("evacuation", ["n3"], ["n2", "n2"]),
+        ("evacuation", ["n2", "n3"], [None, None]),
+    ],
+)
+def test_guest_goes_where_its_partner_can_follow_and_only_a_recovery_separates_them(kind, failing, targets):
+    cluster = Cluster(rules=(ResourceRule(name="pair", resources=("vm:100", "vm:101"), affinity="positive"),))
+    cluster.doubts["vm:101"] = dict.fromkeys(failing, FAILS)
+    guests = sorted(cluster.forecast(["n1"], kind).guests, key=lambda guest: guest.sid)
+    assert [guest.target for guest in guests] == targets
+    assert "must be together" not in guests[0].reason  # the reason of a second move
+
+
 def test_older_master_is_not_expected_to_avoid_a_node_that_fails_the_check():
     cluster = Cluster()
     cluster.doubts["vm:100"], cluster.older["n2"] = {"n3": FAILS, "n2": UNKNOWN}, "older"
