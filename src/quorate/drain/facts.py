@@ -97,8 +97,11 @@ class ClusterFacts:
         for vmid in sorted(self._guests.keys() & vmids):
             load, owner = self._load(vmid), self._guests[vmid].node
             guest = self._resident(vmid, is_running=load.running or vmid in starting)
+            if not self._constraints.permits(guest.sid, node):
+                rule = self._constraints.node_rules[guest.sid].name
+                tied.append(Move(guest, None, f"strict rule '{rule}' does not allow {node}", is_tied=True))
             # What would equally keep it from the node that it is on is no fault of its home
-            if (
+            elif (
                 (cause := blocker(guest, node))
                 and self._config(vmid) is not None
                 and cause == blocker(guest, owner)

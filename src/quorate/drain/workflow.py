@@ -26,6 +26,7 @@ from quorate.guests.workflows.registry import load_guest
 from quorate.ha.requests import maintenance_line
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
+from quorate.tasks import TaskStore
 
 LOCK: Final = "/run/lock/pve-drain.lck"
 ATTEMPTS: Final = 2
@@ -115,6 +116,7 @@ def drain(host: Host, options: DrainOptions) -> str:
     """
     with _exclusive(host):
         earlier = read_drain(host.cfs, host.node) or Drain()
+        _await_departures(host, earlier, options.backup_timeout, options.is_cancelled)
         halted = {*earlier.guests} & _local_guests(host) - running_guests(host) - {*earlier.stopped}
         mover, failed, errors = Mover(host, options.is_cancelled), dict[int, str](), dict[int, str]()
         _return_to_ha(host, mover, earlier, earlier.ignored)
@@ -181,6 +183,8 @@ def undrain(
         mover = Mover(host, is_cancelled)
         record.phase = Phase.RETURNING
         write_drain(host.cfs, host.node, record)
+        if move_home:
+            _await_departures(host, record, backup_timeout, is_cancelled)
         # Before the maintenance ends, or HA could have an older node move them
         fetched = _release_from_older_nodes(host, mover, record) if move_home else {}
         _end_maintenance(host, mover, record)
@@ -227,6 +231,24 @@ def abandon(host: Host, node: str) -> str:
     down = {*record.stopped} - {*record.ignored}
     stopped = f"shut down and not started again: {_names(down)}" if down else ""
     return "; ".join(filter(None, (_describe_away(_away(host, node, record), {}), stopped)))
+
+
+def _await_departures(host: Host, record: Drain, timeout: float, is_cancelled: Callable[[], bool]) -> None:
+    """The migrations of a killed drain continue in tasks of their own."""
+    tasks = [
+        task.upid
+        for task in TaskStore(host.settings).active()
+        if task.running and task.upid.type in ("qmigrate", "vzmigrate")
+    ]
+
+    def leaving() -> set[int]:
+        return {int(upid.id) for upid in tasks if upid.is_running()}.intersection(record.guests)
+
+    for vmid in sorted(leaving()):
+        host.out.line(f"guest {vmid}: waiting for its migration")
+    wait_until(lambda: not leaving() or is_cancelled(), timeout, POLL_SECONDS, host.clock)
+    if vmids := leaving():
+        raise ClusterError(f"guest {_names(vmids)} is still migrating: try again later")
 
 
 def _begin(host: Host, mover: Mover, plan: DrainPlan, options: DrainOptions) -> Drain:

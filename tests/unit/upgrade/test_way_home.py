@@ -112,6 +112,21 @@ def test_guest_that_can_no_longer_move_stays_and_the_drain_ends(host, moved, kin
     assert (moved, check_planned_work(host)) == ([101], [])
 
 
+def test_guest_that_a_new_strict_rule_keeps_away_stays_and_the_drain_ends(host, moved):
+    host.cfs.files["ha/resources.cfg"] = b"vm: 100\n"
+    host.cfs.files["ha/rules.cfg"] = b"node-affinity: pin\n\tresources vm:100\n\tnodes n2\n\tstrict 1\n"
+    assert workflow.undrain(host) == "not at home: 100 (on n2: strict rule 'pin' does not allow n1)"
+    assert moved == [101]
+
+
+def test_guest_that_a_killed_drain_is_still_migrating_returns(host, moved, monkeypatch):
+    host.cfs.found[100] = Guest("n1", "qemu")
+    upid = Mock(type="qmigrate", id="100", is_running=lambda: host.cfs.found[100].node == "n1")
+    monkeypatch.setattr("quorate.tasks.TaskStore.active", lambda _: [Mock(upid=upid)])
+    host.clock.sleep.side_effect = lambda _: host.cfs.add(100, "cores: 1\n")
+    assert (workflow.undrain(host), moved) == ("", [100, 101])
+
+
 def test_node_with_less_memory_takes_what_fits_and_stays_drained(host, moved):
     host.cfs.values["kv/static-info"]["n1"] = b'{"cpus": 1, "memory": 2000}'
     with pytest.raises(
