@@ -117,6 +117,10 @@ VM_NEEDS = {
     "file in args": Need(
         "args", "args: -fw_cfg name=opt/a,file=/srv/disk.raw", "disk.raw", *hidden("/srv/disk.raw")
     ),
+    "output in args": Need("", "args: -serial file:/srv/data/log", "/srv/data", *hidden("/srv/data")),
+    "socket in args": Need("", "args: -chardev socket,id=a,path=/run/none.sock", "none.sock"),
+    "address in args": Need("", "args: -vnc 10.77.0.1:77", "10.77.0.1"),
+    "option in args": Need("", "args: -realtime mlock=off", "-realtime"),
     "device in args": Need("", "args: -device not-yet-invented", "not-yet-invented"),
 }
 
@@ -154,6 +158,10 @@ CONTAINER_NEEDS = {
     "optional entry": Need("", f"{BIND},optional", None, *hidden("/srv/data")),
     "lxc.include": Need("", "lxc.include: /srv/more.conf", "more.conf", *hidden("/srv/more.conf")),
     "lxc.hook": Need("", f"lxc.hook.pre-start: {SNIPPETS}/hook", "hook", *hidden(f"{SNIPPETS}/hook")),
+    "hook in LXC's directory": Need("", "lxc.hook.autodev: /var/lib/lxc/200/hook.sh", "hook.sh"),
+    "lxc.console": Need("", "lxc.console.logfile: /srv/none/log", "/srv/none"),
+    "lxc.sysctl": Need("", "lxc.sysctl.net.none.x: 1", "net/none"),
+    "NIC name": Need("", f"{VETH}vmbr0\nnet1: name=eth0,hwaddr=BC:24:11:00:00:03,bridge=vmbr0", "eth0"),
     "lxc.seccomp": Need("", "lxc.seccomp.profile: /srv/filter", "/srv/filter"),
     "lxc.net": Need("", "lxc.net.0.type: phys\nlxc.net.0.link: eno9", "eno9"),
     "newer key": Need("", "lxc.not.yet.invented: 1", "lxc.not.yet.invented"),

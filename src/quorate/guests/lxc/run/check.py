@@ -98,6 +98,8 @@ def check_start(
     for nic in nics:
         with checks.step(nic.key):
             network.check_nic(host, vmid, nic)
+            if probe.predicts and (first := next(each for each in nics if each.name == nic.name)) is not nic:
+                raise GuestError(f"{nic.key}: {first.key} already has the name '{nic.name}'")
             if nic.host_managed and nic.ip == "dhcp" and missing_programs(["busybox"]):
                 raise GuestError(
                     f"{nic.key}: DHCP by the node needs BusyBox: run 'apt install busybox-static'"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import mmap
 import re
+import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,6 +22,7 @@ from quorate.guests.core.start_probe import Probe
 from quorate.guests.qemu.hardware.context import Layout, Vm
 from quorate.guests.qemu.hardware.memory import backends, memory_of
 from quorate.guests.qemu.host import hugepages
+from quorate.guests.qemu.host.endpoints import check_endpoints
 from quorate.guests.qemu.run.paths import PROGRAM
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
@@ -43,6 +45,10 @@ def check_with_qemu(probe: Probe, checks: Checklist, vm: Vm, argv: Sequence[str]
     def run(*arguments: str) -> str:
         return probe.once(arguments, partial(_run, host, arguments))
 
+    if arguments := shlex.split(vm.conf.get("args", "")):
+        with checks.step("args", "'args': "):
+            check_endpoints(host, checks, arguments)
+            run("-version", *arguments)  # QEMU looks up all options, and exits at the first
     last = dict(pairwise(argv))  # as in QEMU, a later option in 'args' wins
     idle = ("-nodefaults", "-S", "-qmp", "stdio", "-display")
     with checks.step("cpu"):

@@ -15,7 +15,7 @@ from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.config.mappings import Kind
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.start_check import Checklist, StartResult
+from quorate.guests.core.start_check import Checklist, StartResult, UndecidedError
 from quorate.guests.core.start_probe import Probe
 from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.config.drives import DISKS, EMPTY, NICS, Drive, drive_of
@@ -196,9 +196,8 @@ def _check_drive(probe: Probe, request: Request, key: str, drive: Drive) -> None
     if volid in request.arriving or (drive.is_cloud_init and (request.writes_cloud_init or request.incoming)):
         probe.storage(parse_volume_id(volid).storage, writable=True)  # the start creates a cloud-init volume
         return
-    is_read_only = drive.is_cdrom or any(is_true(drive.options.get(flag)) for flag in ("ro", "snapshot"))
     try:
-        probe.volume(volid, writable=not is_read_only)
+        probe.volume(volid, writable=not _is_read_only(drive))
     except VolumeMissingError as err:
         if drive.content != "iso" or request.omits_isos:
             raise
@@ -277,3 +276,17 @@ def _check_command(
             probe, checks, [drive.file for drive in drives.values() if drive.volume]
         )
         trial_run.check_memory(probe, checks, vm)
+        _check_duplicates(checks, drives)
+
+
+def _check_duplicates(checks: Checklist, drives: Mapping[str, Drive]) -> None:
+    """Whether QEMU locks an image against a second writer depends on the storage."""
+    writers: dict[str, str] = {}
+    for key, drive in drives.items():
+        with checks.step(key):
+            if drive.volume and not _is_read_only(drive) and writers.setdefault(drive.file, key) != key:
+                raise UndecidedError(f"'{writers[drive.file]}' and '{key}' have the same volume: detach one")
+
+
+def _is_read_only(drive: Drive) -> bool:
+    return drive.is_cdrom or any(is_true(drive.options.get(flag)) for flag in ("ro", "snapshot"))

@@ -36,7 +36,7 @@ def input_files(argv: Sequence[str]) -> Iterator[tuple[str, str]]:
     for option, value in pairwise(argv):
         if "/" not in value or not option.startswith("-"):
             continue
-        name, parts = option.lstrip("-"), [part.replace(",,", ",") for part in _PART.findall(value)]
+        name, parts = option.lstrip("-"), split_value(value)
         if name in _FILE_OPTIONS:
             paths, owner = [parts[0] if name in ("initrd", "option-rom") else value], ""
         elif name in ("serial", "parallel"):
@@ -51,3 +51,8 @@ def input_files(argv: Sequence[str]) -> Iterator[tuple[str, str]]:
         yield from (
             (owner.removeprefix("drive-"), path) for path in paths if re.match("/(?!dev/fdset/)", path)
         )
+
+
+def split_value(value: str) -> list[str]:
+    """Split an option's value at its commas. QEMU reads a doubled one as text."""
+    return [part.replace(",,", ",") for part in _PART.findall(value)]
