@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from quorate.base.settings import Settings
+from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.cli.commands.qm.declare import own_command
 from quorate.cli.framework.commandtree import Command, CommandFailed
 from quorate.guests.core.config.store import ConfigStore
@@ -76,6 +77,9 @@ def _dry_run(host: Host, kind: str, node: str | None, params: dict[str, Any]) ->
     blockers = [*result.blockers, *([] if host.cfs.quorate() else [Blocker("", "the cluster has no quorum")])]
     if lock not in _STARTABLE_LOCKS and not params.get("skiplock"):
         blockers.append(Blocker("lock", f"it is locked ({lock})"))
+    drain = read_drain(host.cfs, node)
+    if drain is not None and not drain.allows_start(config.vmid) and not params.get("skiplock"):
+        blockers.append(Blocker("", drained_text(node)))
     name = f"{config.label} {config.vmid}"
     if blockers:
         print(
