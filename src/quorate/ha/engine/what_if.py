@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import field, replace
 from itertools import count
 from typing import Any, Final, Literal
@@ -154,6 +154,7 @@ class _Simulation:
         self._status = ManagerStatus()
         self._survivors: list[str] = []
         self._ruled: set[str] = set()
+        self._together: Mapping[str, Collection[str]] = {}
         self._explanations: dict[str, str] = {}
         lost = {
             sid: replace(guest, running=False, cpu=0.0, memory=0)
@@ -222,6 +223,7 @@ class _Simulation:
         constraints = compile_rules(config.rules, view.members)
         related = constraints.together.keys() | constraints.apart.keys()
         self._ruled = related | constraints.node_rules.keys()
+        self._together = constraints.together
         survivors = set(self._survivors)
         irrelevant = {
             sid
@@ -259,14 +261,29 @@ class _Simulation:
         guest = self._load.guests.get(sid)
         return guest is not None and service.state == ("started" if guest.running else "stopped")
 
+    def _partner_blockers(self, sid: str) -> dict[str, str]:
+        """An evacuation is simulated by a recovery, but unlike that it never separates partners."""
+        view, blockers = self._original, dict[str, str]()
+        for other in self._together.get(sid, ()):
+            is_started = other in view.config.resources and view.config.resources[other].state == "started"
+            if other != sid and is_started and view.owners.get(other) == view.owners.get(sid):
+                causes = {
+                    node: each.reason for node, each in self._doubts(other, False).items() if each.is_certain
+                }
+                causes |= self._blockers(other, False)
+                blockers |= {node: f"its partner {other}: {cause}" for node, cause in causes.items()}
+        return blockers
+
     def _perform(self, effect: effects.Effect[Any]) -> object:
         match effect:
             case effects.ReadView():
                 return replace(self._view, manager=self._status, owners=dict(self._owners))
             case effects.ReadLoad():
                 return self._load
+            case effects.ReadBlockers(sid, _) if self._outage.kind == "evacuation":
+                return {**self._partner_blockers(sid), **self._blockers(sid, False)}
             case effects.ReadBlockers(sid, recovery):
-                return self._blockers(sid, recovery and self._outage.kind != "evacuation")
+                return self._blockers(sid, recovery)
             case effects.ReadStartChecks(sid, recovery):
                 return self._doubts(sid, recovery and self._outage.kind != "evacuation")
             case effects.AcquireLock(name):
