@@ -15,6 +15,7 @@ from quorate.config import cpu_models, mappings, storage
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
+from quorate.guests.core.start_check import StartResult
 from quorate.guests.core.startup import parse_managed
 from quorate.guests.start.prediction import Predictor
 from quorate.guests.start.published import PURPOSES, Checked, Head, config_digest, publish
@@ -128,9 +129,12 @@ class StartChecks:
         self._run, self.failure = None, outcome.failure
         self._finished.append(run)
         results, cpu = outcome.value or ({}, 0.0)
-        for vmid in run.vmids:
-            self._results.pop(vmid, None)
-        self._results |= results
+        cause = (
+            f"its start check on {self._host.node} failed: {outcome.failure or 'the config has just moved'}"
+        )
+        unknown = dict.fromkeys(PURPOSES, StartResult(unknown=cause))
+        for vmid in self._configs.keys() & run.vmids:
+            self._results[vmid] = results.get(vmid, Checked(self._configs[vmid][1], unknown))
         failed = sum(not _passed(checked) for checked in self._results.values())
         if run.sweep is not None or now >= self._retry_due:
             share = min(1.0, failed / len(run.vmids))

@@ -28,7 +28,7 @@ class Node:
         self.read_fresh, self.status_get = self.files.get, self.values.get
         clock = SimpleNamespace(now=lambda: self.now)
         self.checks = start_checks.StartChecks(
-            SimpleNamespace(cfs=self, clock=clock, settings=Settings(root=root))
+            SimpleNamespace(node="n2", cfs=self, clock=clock, settings=Settings(root=root))
         )
 
     def guests_fresh(self):
@@ -115,6 +115,7 @@ def test_results_of_a_silent_node_expire(node):
 def test_failed_pass_withdraws_the_results(node):
     node.result = None
     assert (node.run(122), node.checks.failure) == ("unknown", "it hangs")
+    assert "it hangs" in PublishedChecks(node).result("n2", 100, CONFIG, Purpose.RECOVERY, node.now).reason
     node.result = StartResult()
     assert (node.run(22), node.checks.failure) == ("ok", "")
 
