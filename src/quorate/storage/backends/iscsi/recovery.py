@@ -60,7 +60,7 @@ def restart_stuck_daemon(settings: Settings, target: str) -> None:
     """Restart iscsid if it cannot reconnect a session of this target. Devices stay; failures are logged.
 
     If a booting server closes the connection during a login, iscsid 2.1.8 fails with ENOTCONN forever
-    (open-iscsi's issue 387). Only its log distinguishes that from a server that is down.
+   , a known bug. Only its log distinguishes that from a server that is down.
     """
     if not (broken := broken_sessions(settings, target)):
         return
