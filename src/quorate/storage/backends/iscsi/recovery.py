@@ -59,8 +59,8 @@ def broken_sessions(settings: Settings, target: str) -> list[str]:
 def restart_stuck_daemon(settings: Settings, target: str) -> None:
     """Restart iscsid if it cannot reconnect a session of this target. Devices stay; failures are logged.
 
-    If a booting server closes the connection during a login, iscsid 2.1.8 fails with ENOTCONN forever
-   , a known bug. Only its log distinguishes that from a server that is down.
+    If a booting server closes the connection during a login, Debian 12's iscsid fails with ENOTCONN
+    forever. Only its log distinguishes that from a server that is down.
     """
     if not (broken := broken_sessions(settings, target)):
         return
