@@ -95,7 +95,7 @@ class StartChecks:
         cfs, version = self._host.cfs, (changes.starttime, changes.vmlist, changes.paths.get(RESOURCES_FILE))
         if version == self._version:
             return
-        if version[0] != self._version[0]:  # pmxcfs has lost the status values, and counts versions anew
+        if version[0] != self._version[0]:  # pmxcfs has lost the status values, and has reset its counters
             self._configs, self._sweep_due = {}, -math.inf
         managed, configs = parse_managed(decode(cfs.read_fresh(RESOURCES_FILE) or b"")), {}
         for vmid, guest in cfs.guests_fresh().items() if managed else ():
