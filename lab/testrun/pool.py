@@ -22,7 +22,8 @@ WORKERS = 3 * cores()
 """The most jobs at a time. With more, labs that wake up together starve each other."""
 SPARE_CORES = 0.25
 """So much has to be idle for `SAMPLE_SECONDS` before a further job starts."""
-SAMPLE_SECONDS = 3.0
+SAMPLE_SECONDS = (3.0, 45.0, 180.0)
+"""By the jobs for each core: under 2, under 2.5, more. Labs also pause while they wait for kept disks."""
 SEED = "QUORATE_TEST_SEED"
 """Environment variable; without it, or with 0, every run has the same seeds."""
 STRICT = "QUORATE_TEST_STRICT"
@@ -87,7 +88,8 @@ def run_jobs(
         try:
             while waiting or running:
                 waiting = [job for job in waiting if time.monotonic() + job.expected < deadline]
-                if job := next_job(waiting, [each.job for each in running], workers, gauge.idle_cores()):
+                idle_cores = gauge.idle_cores(sample_seconds(len(running)))
+                if job := next_job(waiting, [each.job for each in running], workers, idle_cores):
                     waiting.remove(job)
                     running.append(_Running(root, job, disks))
                     gauge = _IdleGauge()
@@ -116,14 +118,19 @@ def next_job(waiting: Sequence[Job], running: Sequence[Job], workers: int, idle_
     return next((job for job in waiting if may_emulate or not job.emulated), None)
 
 
+def sample_seconds(running: int) -> float:
+    """Return for how long there must be CPU time to spare before another job joins those that run."""
+    return SAMPLE_SECONDS[sum(running >= share * cores() for share in (2, 2.5))]
+
+
 class _IdleGauge:
     def __init__(self) -> None:
         self._since, self._idle = time.monotonic(), idle_seconds()
 
-    def idle_cores(self) -> float:
+    def idle_cores(self, seconds: float) -> float:
         """Return the average over a sample that has just ended, otherwise 0."""
         since, idle = self._since, self._idle
-        if time.monotonic() < since + SAMPLE_SECONDS:
+        if time.monotonic() < since + seconds:
             return 0.0
         self._since, self._idle = time.monotonic(), idle_seconds()
         return (self._idle - idle) / (self._since - since)

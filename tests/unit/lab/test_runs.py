@@ -206,6 +206,11 @@ def test_queue_fills_idle_cores_and_limits_emulated_jobs(monkeypatch):
     assert next_job(waiting, [emulated] * 2, 6, idle_cores=2) == light
 
 
+def test_short_pause_does_not_fill_the_queue(monkeypatch):
+    monkeypatch.setattr(pool, "cores", lambda: 2)
+    assert [pool.sample_seconds(running) > 30 for running in (3, 4, 5)] == [False, True, True]
+
+
 def test_guarantee_needs_a_core_test_that_has_passed():
     page = "## G1 a\n`test_a`\n## G2 b\n`test_b`, `test_unit`\n## G3 c\n`a.py`\n## G4 d\n"
     core = outcome("core:a", passed_tests=["a.py::test_a[1]"], skipped_tests={"b.py::test_b": "no KVM"})
