@@ -66,7 +66,8 @@ def pci_addresses(host):
 
     def numbered():
         devices = dict(walk(ask(host.settings, VMID, "query-pci")[0]["devices"]))
-        return devices if {"net0", "virtioscsi0"} <= devices.keys() else None
+        is_scanning = any(address.startswith("ff:") for address in devices.values())
+        return devices if {"net0", "virtioscsi0"} <= devices.keys() and not is_scanning else None
 
     return wait_for(numbered, timeout=60, what="the firmware to number the buses")
 
