@@ -7,6 +7,7 @@ import fcntl
 import os
 import struct
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
@@ -100,6 +101,23 @@ def test_kept_back_packages_count_as_security_updates_only_from_such_a_suite(api
     api("POST", f"{APT}/update")
     assert [each.evidence for each in check_security_updates(host)] == ["n1: APT keeps back kernel, ssl"]
     assert Installer(host).changes().kept_back == ["corosync", "kernel", "ssl"]
+
+
+@pytest.mark.parametrize("setting", ["quiet 1", "quiet 2", "APT::Get::Show-Versions 1"])
+def test_output_settings_of_the_node_do_not_hide_a_held_package(api, setting):
+    api("POST", f"{APT}/update")
+    api.settings.at("/etc/apt/apt.conf.d/99own").write_text(f"{setting};\n")
+    assert Installer(Host(settings=api.settings, node="n1")).changes().kept_back == ["corosync"]
+
+
+@pytest.mark.parametrize("name", ["Download-Only", "Simulate", "Print-URIs", "Fix-Missing"])
+def test_installation_overrides_settings_that_let_apt_succeed_without_installing(api, name):
+    api.settings.at("/etc/apt/apt.conf.d/99own").write_text(f"APT::Get::{name} 1;\n")
+    commands = []
+    Installer(Host(settings=api.settings, node="n1")).start(SimpleNamespace(start=commands.extend))
+    options = [word for word in commands[-1] if word.startswith("-o")]
+    argv = ["apt-config", *options, "shell", "value", f"APT::Get::{name}/b"]
+    assert subprocess.check_output(argv, text=True) == "value='false'\n"
 
 
 def test_unfinished_package_is_reported_unless_dpkg_makes_progress(api):

@@ -15,7 +15,7 @@ from quorate.node.apt.changes import Changes
 from quorate.node.apt.dpkg import is_interrupted, unfinished_packages
 from quorate.node.apt.job import AptJob
 from quorate.node.apt.packages import required_space
-from quorate.node.apt.parsers import parse_errors, parse_kept_files
+from quorate.node.apt.parsers import PLAIN_OUTPUT, parse_errors, parse_kept_files
 from quorate.node.host import Host
 
 QUERY_SECONDS: Final = 300.0
@@ -27,6 +27,10 @@ RESERVE: Final = 128 * MIB
 KERNEL_SPACE: Final = 100 * MIB
 """In /boot, for an image and its initrd."""
 _KEEP_FILES: Final = ("--force-confdef", "--force-confold")
+_INSTALL_ALL: Final = tuple(
+    f"-oAPT::Get::{name}=0" for name in ("Download-Only", "Simulate", "Print-URIs", "Fix-Missing")
+)
+"""With one of these in the node's apt.conf, APT can succeed without installing. Later options win."""
 _REFRESH: Final = ("apt-get", "update", "--error-on=any", "-q")
 _CHECK_REMOVALS: Final = (
     'NF == 5 && $5 == "**REMOVE**" && !index(allowed, "," $1 ",")'
@@ -113,8 +117,8 @@ class Installer:
         settings += [f"DPkg::Options::={option}" for option in _KEEP_FILES]
         if self._files:  # as in the installation guide: quorate's recommendations include desktop libraries
             settings.append("APT::Install-Recommends=0")
-        words = ["apt-get", "-q", "--yes", "--fix-broken", *options, *(f"-o{each}" for each in settings)]
-        return [*words, "dist-upgrade", *map(str, self._pending_files())]
+        words = ["apt-get", *PLAIN_OUTPUT, *_INSTALL_ALL, "--yes", "--fix-broken", *options]
+        return [*words, *(f"-o{each}" for each in settings), "dist-upgrade", *map(str, self._pending_files())]
 
     def _pending_files(self) -> list[Path]:
         def is_installed(name: str, version: str) -> bool:

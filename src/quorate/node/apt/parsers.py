@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
 
+PLAIN_OUTPUT: Final = ("-oquiet=1", "-oAPT::Get::Show-Versions=0")
+"""Options of apt-get for `parse_kept_back`: the node's apt.conf could hide that list or change its format."""
 _FIELD: Final = re.compile(r"([!-9;-~]+)\s*:(.*)")
 _INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILINE)
 _REMOVE: Final = re.compile(r"^(?:Remv|Purg) ([^\s:]+)", re.MULTILINE)
