@@ -5,6 +5,7 @@ The master checks again, and records the outcome under the command's line. All f
 
 from __future__ import annotations
 
+from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.config.availability.ha import HaError, is_managed
 from quorate.config.availability.ha_state import MOVING, ManagerStatus
 from quorate.ha.moves import MovePlanner, MovePreview
@@ -49,6 +50,9 @@ def request_maintenance(store: HaStore, node: str, *, enable: bool) -> None:
         raise HaError(f"cannot enable maintenance for node '{node}': the node is offline")
     if enable:
         _check_armed(manager, f"cannot enable maintenance for node '{node}'")
+    elif node in members and (drain := read_drain(store.host.cfs, node)) is not None and drain.is_closed:
+        # Only the maintenance keeps HA's guests off a drained node
+        raise HaError(f"cannot disable maintenance, because {drained_text(node)}")
     store.queue_command(maintenance_line(node, enable=enable))
 
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from quorate.cfs.client import LockError
+from quorate.cfs.client import Cfs, LockError
 from quorate.ha import status_facts
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.store import HaStore
@@ -150,6 +150,16 @@ def test_impossible_move_is_refused_and_not_queued(api, world, sid, node, manage
     world.set_manager(**manager)
     assert message in refusal(api, "POST", f"/cluster/ha/resources/{sid}/migrate", node=node).message
     assert world.read("ha/crm_commands") == ""
+
+
+def test_maintenance_cannot_end_while_the_node_is_drained(api, world, monkeypatch):
+    monkeypatch.setattr(Cfs, "read_fresh", Cfs.read)
+    path = "/cluster/ha/status/node-maintenance"
+    world.write("nodes/n2/drain.json", '{"version": 1, "phase": "drained"}')
+    assert "pvecm node undrain n2" in refusal(api, "POST", path, node="n2", enable=0).message
+    world.write("nodes/n2/drain.json", '{"version": 1, "phase": "returning"}')
+    api("POST", path, node="n2", enable=0)
+    assert world.read("ha/crm_commands") == "disable-node-maintenance n2\n"
 
 
 def test_commands_are_queued_in_the_original_syntax(api, world):
