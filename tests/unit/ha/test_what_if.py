@@ -111,6 +111,18 @@ def test_guest_goes_where_its_partner_can_follow_and_only_a_recovery_separates_t
     assert "must be together" not in guests[0].reason  # the reason of a second move
 
 
+@pytest.mark.parametrize("kind", ["failure", "evacuation"])
+@pytest.mark.parametrize(
+    ("own", "partners", "target"),
+    [([], ["n3"], "n2"), ([], ["n2", "n3"], "n3"), (["n3"], ["n2", "n3"], "n2")],
+)
+def test_guest_prefers_a_node_that_has_checked_its_partner_too(kind, own, partners, target):
+    cluster = Cluster(rules=(ResourceRule(name="pair", resources=("vm:100", "vm:101"), affinity="positive"),))
+    cluster.doubts["vm:100"] = dict.fromkeys(own, UNKNOWN)
+    cluster.doubts["vm:101"] = dict.fromkeys(partners, UNKNOWN)
+    assert {guest.target for guest in cluster.forecast(["n1"], kind).guests} == {target}
+
+
 def test_older_master_is_not_expected_to_avoid_a_node_that_fails_the_check():
     cluster = Cluster()
     cluster.doubts["vm:100"], cluster.older["n2"] = {"n3": FAILS, "n2": UNKNOWN}, "older"

@@ -128,16 +128,19 @@ class Chooser:
         doubts = yield from self._read_doubts(sid, recovery or preference != "stay")
         unchecked = {node: doubt.reason for node, doubt in doubts.items() if not doubt.is_certain}
         failing = {node: doubt.reason for node, doubt in doubts.items() if doubt.is_certain}
-        separating = yield from self._partner_blockers(sid, preference, recovery)
+        separating, uncertain = yield from self._check_partners(sid, preference, recovery)
         choose = partial(selector.select, sid, preference, failback=failback, unchecked=unchecked)
 
         def select(excluded: Mapping[str, str]) -> Selection:
             together = choose(blockers={**separating, **excluded})
+            if together.node in uncertain:
+                checked = choose(blockers={**separating, **excluded}, unchecked=unchecked | uncertain)
+                together = together if checked.node in unchecked | uncertain else checked
             # A guest that is down starts even where its partners cannot follow
             is_down = preference != "stay"
             return choose(blockers=excluded) if separating and is_down and together.node is None else together
 
-        if blockers or doubts or separating:
+        if blockers or doubts or separating or uncertain:
             selection = select({**failing, **blockers})
         if recovery and selection.node is None:  # no start check prevents a recovery
             selection = select(blockers)
@@ -190,23 +193,29 @@ class Chooser:
                 return False
         return True
 
-    def _partner_blockers(self, sid: str, preference: Preference, recovery: bool) -> Steps[dict[str, str]]:
-        """Return the nodes to which a partner could not follow. Once one has left, the others follow it."""
-        services, blockers = self._status.service_status, dict[str, str]()
+    def _check_partners(
+        self, sid: str, preference: Preference, recovery: bool
+    ) -> Steps[tuple[dict[str, str], dict[str, str]]]:
+        """Return the nodes to which a partner could not follow, and those for which that is unknown.
+
+        Once one has left, the others follow it.
+        """
+        services, blockers, uncertain = self._status.service_status, dict[str, str](), dict[str, str]()
         partners = {
             other: services[other]
             for other in self.constraints.partners(sid)
             if other in services and services[other].state not in ("stopped", "request_stop", "error")
         }
         if any((partner.target or partner.node) != services[sid].node for partner in partners.values()):
-            return blockers
+            return blockers, uncertain
         for other in partners:
             doubts = yield from self._read_doubts(other, recovery or preference != "stay")
             causes = {node: doubt.reason for node, doubt in doubts.items() if doubt.is_certain}
             with suppress(EffectError):
                 causes |= yield from self._read_blockers(other, recovery)
             blockers |= {node: f"its partner {other}: {cause}" for node, cause in causes.items()}
-        return blockers
+            uncertain |= {node: doubt.reason for node, doubt in doubts.items() if not doubt.is_certain}
+        return blockers, uncertain
 
     def _failback(self, sid: str) -> bool:
         resource = self._config.resources.get(sid)
