@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+
 
 def backup_command(vmid: int, storage: str = "STORAGE") -> str:
     """Return a command that prunes nothing: the storage's retention may keep fewer backups than a job's."""
-    return f"vzdump {vmid} --prune-backups keep-all=1 --storage {storage}"
+    option = "--dumpdir" if storage.startswith("/") else "--storage"
+    return f"vzdump {vmid} --prune-backups keep-all=1 {option} {shlex.quote(storage)}"

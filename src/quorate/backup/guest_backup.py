@@ -147,7 +147,9 @@ class GuestBackup:
 
     def _write_journal(self) -> None:
         directories = [str(directory.path) for directory in self._directories()]
-        journal.begin(self._host.settings, journal.Entry(self._vmid, self._kind, self._base, directories))
+        options = self._context.options
+        entry = journal.Entry(self._vmid, self._kind, self._base, directories, options.target, options.job)
+        journal.begin(self._host.settings, entry)
         self._has_journal_entry = True
 
     def _create_work_dir(self) -> Path:
@@ -350,7 +352,7 @@ class GuestBackup:
 
     def _record(self, error: str | None) -> None:
         """Update the guest's status, and drop the journal entry unless our lock is still in its config."""
-        cfs = self._host.cfs
+        cfs, options = self._host.cfs, self._context.options
         if self._has_journal_entry and error != INTERRUPTED:
             await_quorum(self._host)
         with suppress(*sources.FAILURES):
@@ -368,9 +370,12 @@ class GuestBackup:
                     self._disks,
                     pending=self._pending,
                     outgoing=self._outgoing,
+                    job=options.job,
                 )
             if error is not None:
-                status.record_failure(cfs, self._vmid, time.time(), error)
+                status.record_failure(
+                    cfs, self._vmid, time.time(), error, target=options.target, job=options.job
+                )
         except CfsError as err:
             self.log.warning(f"unable to record the result in the cluster: {err}")
 

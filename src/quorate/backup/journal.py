@@ -35,6 +35,8 @@ class Entry:
     """The name of its files, without extensions."""
     directories: Sequence[str]
     """The directories that may contain its files."""
+    target: str = ""
+    job: str = ""
 
 
 def begin(settings: Settings, entry: Entry) -> None:
@@ -53,7 +55,8 @@ def entries(settings: Settings) -> list[Entry]:
         try:
             data = json.loads(path.read_bytes())
             if data["version"] == VERSION:
-                found.append(Entry(int(data["vmid"]), data["kind"], data["base"], data["directories"]))
+                run = {key: str(data.get(key, "")) for key in ("target", "job")}
+                found.append(Entry(int(data["vmid"]), data["kind"], data["base"], data["directories"], **run))
         except (FileNotFoundError, ValueError, LookupError, TypeError):
             continue
     return found
@@ -96,7 +99,14 @@ def _release_guest(host: Host, entry: Entry, log: RunLog) -> bool:
             log.warning(f"unable to restore the state of VM {entry.vmid}: {err}")
     config.remove_lock("backup")
     if entry.base not in (status.read_status(host.cfs, entry.vmid).archive or ""):
-        status.record_failure(host.cfs, entry.vmid, host.clock.now(), "the backup was interrupted")
+        status.record_failure(
+            host.cfs,
+            entry.vmid,
+            host.clock.now(),
+            "the backup was interrupted",
+            target=entry.target,
+            job=entry.job,
+        )
         return True
     return False
 

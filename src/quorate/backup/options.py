@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from quorate.backup.archives.retention import Retention
 from quorate.backup.source import BackupError, SourceOptions
 from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
+from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, OPTIONS, as_text, read_defaults
 from quorate.config.lines import decode
 
@@ -46,6 +48,15 @@ class Options:
     def __getitem__(self, key: str) -> Any:
         """Return None for an option that is unset and has no default."""
         return self.values.get(key)
+
+    @property
+    def target(self) -> str:
+        """The name under which the results are recorded: a storage, a directory, or ``-`` for stdout."""
+        return str(self["storage"] or (Path(self["dumpdir"]).absolute() if self["dumpdir"] else "-"))
+
+    @property
+    def job(self) -> str:
+        return str(self["job-id"] or "")
 
     def retention(self, storage_options: Mapping[str, Any]) -> Retention:
         if "remove" in self.unread:
@@ -94,6 +105,15 @@ class Options:
                 for text in value if key == "exclude-path" else [as_text(key, value)]:
                     argv += [f"--{key}", text]
         return shlex.join(argv)
+
+
+def job_target(settings: Settings, job: Job) -> str:
+    """Return the `Options.target` of a job's runs on this node."""
+    given = {key: value for key, value in job.values.items() if key in ("storage", "dumpdir")}
+    try:
+        return (Options(given, given) if given else Options.load(settings, {})).target
+    except BackupError:  # its runs fail for the same reason
+        return ""
 
 
 def merge(given: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import field
 
 from quorate.access.directory import directory_of
 from quorate.backup.job_state import read_state
 from quorate.backup.jobs import next_run, read_jobs
+from quorate.backup.options import job_target
 from quorate.backup.status import read_status
 from quorate.base.dataclass import dataclass
 from quorate.base.settings import Settings
@@ -32,6 +34,25 @@ class Protection:
     jobs: list[str]
     """The enabled backup jobs that include the guest."""
     backup: BackupStatus
+    job_targets: Mapping[str, str] = field(default_factory=dict)
+    """Where each job writes."""
+
+    @property
+    def error(self) -> str | None:
+        """Why the last attempt failed, or else the last run of one of its jobs."""
+        errors = (self.backup.on(target, jobs).error for target, jobs in self.jobs_by_target().items())
+        return self.backup.error or next(filter(None, errors), None)
+
+    def jobs_by_target(self) -> dict[str, list[str]]:
+        groups: dict[str, list[str]] = {}
+        for job in self.jobs:
+            groups.setdefault(self.job_targets.get(job, self.backup.target), []).append(job)
+        return groups
+
+    def watched_copies(self) -> list[BackupStatus]:
+        """Return the newest backup, and the last one on each job's target."""
+        targets = {self.backup.target, *self.jobs_by_target()}
+        return [copy for copy in self.backup.copies() if copy.target in targets]
 
 
 def read_protection(settings: Settings, vmids: Container[int] | None = None) -> list[Protection]:
@@ -40,7 +61,9 @@ def read_protection(settings: Settings, vmids: Container[int] | None = None) -> 
     Raises CfsError.
     """
     cfs, state = Cfs(settings), cluster_state_of(settings).state()
-    selections = {name: job.selection for name, job in read_jobs(cfs).items() if job.enabled}
+    jobs = [job for job in read_jobs(cfs).values() if job.enabled]
+    selections = {job.id: job.selection for job in jobs}
+    targets = {job.id: job_target(settings, job) for job in jobs}
     pools, replicas = pool_by_vmid(settings), read_replicas(cfs)
     return [
         Protection(
@@ -58,6 +81,7 @@ def read_protection(settings: Settings, vmids: Container[int] | None = None) -> 
                 and state.properties.get(vmid, {}).get("lock") not in WITHOUT_DATA
             ],
             backup=read_status(cfs, vmid),
+            job_targets=targets,
         )
         for vmid, guest in sorted(state.guests.items())
         if vmids is None or vmid in vmids
@@ -70,13 +94,13 @@ def is_overdue(settings: Settings, guest: Protection, jobs: Sequence[Job], now: 
     Without a backup, count from the last change of the job or the guest's config.
     """
     if guest.backup.time is not None:
-        return bool(jobs) and all(_has_missed_two(job, guest.backup.time, now) for job in jobs)
+        return bool(jobs) and all(has_missed_two(job, guest.backup.time, now) for job in jobs)
     try:
         changed = int((settings.mountpoint / path_of(guest.node, guest.kind, guest.vmid)).stat().st_mtime)
     except FileNotFoundError:  # it has just moved
         return False
     return bool(jobs) and all(
-        (state := read_state(settings, job.id)) and _has_missed_two(job, max(changed, state.updated), now)
+        (state := read_state(settings, job.id)) and has_missed_two(job, max(changed, state.updated), now)
         for job in jobs
     )
 
@@ -88,7 +112,7 @@ def is_test_overdue(settings: Settings, vmid: int, tests: Sequence[Job], last: i
     except FileNotFoundError:
         return False
     return bool(tests) and all(
-        (state := read_state(settings, job.id)) and _has_missed_two(job, max(since, state.updated), now)
+        (state := read_state(settings, job.id)) and has_missed_two(job, max(since, state.updated), now)
         for job in tests
     )
 
@@ -97,7 +121,7 @@ def pool_by_vmid(settings: Settings) -> dict[int, str]:
     return {int(vmid): name for name, pool in directory_of(settings).users.pools.items() for vmid in pool.vms}
 
 
-def _has_missed_two(job: Job, since: int, now: float) -> bool:
+def has_missed_two(job: Job, since: int, now: float) -> bool:
     """Return whether two runs were due after ``since``; a single one may still be queued."""
     first = next_run(job, since)
     second = None if first is None else next_run(job, first)

@@ -169,7 +169,15 @@ class Run:
         host, reached = self._host, {each.id for each in self._outcomes if each.error != NOT_STARTED}
         skipped = [vmid for vmid in self._request.guests if str(vmid) not in reached]
         try:
-            status.record_skipped(host.cfs, skipped, host.node, host.clock.now(), error)
+            status.record_skipped(
+                host.cfs,
+                skipped,
+                host.node,
+                host.clock.now(),
+                error,
+                target=self._options.target,
+                job=self._options.job,
+            )
         except CfsError as err:
             self._log.warning(f"unable to record the result in the cluster: {err}")
 
@@ -200,7 +208,8 @@ class Run:
         for vmid, outcome in zip(self._request.guests, [*self._outcomes], strict=True):
             has_quorum = await_quorum(self._host) if has_quorum else self._host.cfs.quorate()
             guest = self._host.cfs.guests_fresh().get(vmid)
-            has_failed = bool(status.read_status(self._host.cfs, vmid).error)
+            last = status.read_status(self._host.cfs, vmid).on(self._options.target, [self._request.job])
+            has_failed = bool(last.error)
             if guest is None:
                 outcome.error = f"unable to find VM '{vmid}'"
                 self._log.error(f"Backup of VM {vmid} failed - {outcome.error}")
@@ -228,7 +237,9 @@ class Run:
             postponed.postpone(host.cfs, job, vmid)
             if has_failed_before and postponed.is_local(host, vmid):
                 return False  # the lock may be stale, and a warning at every run would alert nobody
-            status.record_failure(host.cfs, vmid, host.clock.now(), text)
+            status.record_failure(
+                host.cfs, vmid, host.clock.now(), text, target=self._options.target, job=job
+            )
         except CfsError as err:
             self._log.warning(f"unable to postpone the backup of VM {vmid}: {err}")
             return False

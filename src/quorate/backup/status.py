@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
 from quorate.config.backup.owners import Period, owners_path, parse_periods
-from quorate.config.backup.status import DIRECTORY, BackupStatus, parse_status, status_path
+from quorate.config.backup.status import (
+    BackupStatus,
+    Failure,
+    target_of,
+)
+from quorate.guests.core.records.backup_status import read_status as read_status, update_status
 from quorate.storage.archive_names import parse_backup_name
 
 MAX_ERROR: Final = 300
-
-
-def read_status(cfs: Cfs, vmid: int) -> BackupStatus:
-    try:
-        return parse_status(cfs.read(status_path(vmid)))
-    except FileNotFoundError:
-        return BackupStatus()
 
 
 def read_periods(cfs: Cfs, vmid: int) -> list[Period]:
@@ -39,33 +37,42 @@ def record_success(
     *,
     pending: dict[str, str] | None = None,
     outgoing: dict[str, str] | None = None,
+    job: str = "",
 ) -> None:
-    status = BackupStatus(time=int(time), archive=archive, node=node, disks=disks, pending=pending or None)
-    previous = read_status(cfs, vmid)
-    # No earlier backup contains a volume that was pending during the previous one
-    attached = (previous.attached or {}) | dict.fromkeys(previous.pending or (), int(time))
-    _write(cfs, vmid, replace(status, outgoing=outgoing or None, attached=attached or None))
+    copy = BackupStatus(
+        time=int(time),
+        archive=archive,
+        node=node,
+        disks=disks,
+        pending=pending or None,
+        outgoing=outgoing or None,
+    )
+    update_status(cfs, vmid, lambda status: status.after_success(copy, job))
 
 
-def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:
-    text = " ".join(error.split())[:MAX_ERROR]
-    _write(cfs, vmid, replace(read_status(cfs, vmid), error=text, error_time=int(time)))
+def record_failure(cfs: Cfs, vmid: int, time: float, error: str, *, target: str = "", job: str = "") -> None:
+    failure = Failure(target, job, int(time), " ".join(error.split())[:MAX_ERROR])
+    update_status(cfs, vmid, lambda status: status.after_failure(failure))
 
 
-def record_skipped(cfs: Cfs, vmids: Iterable[int], node: str, time: float, error: str) -> None:
+def record_skipped(
+    cfs: Cfs, vmids: Iterable[int], node: str, time: float, error: str, *, target: str = "", job: str = ""
+) -> None:
     """Record a run's failure for those of its guests that are on ``node``."""
     guests = cfs.guests()
     for vmid in vmids:
         if vmid in guests and guests[vmid].node == node:
-            record_failure(cfs, vmid, time, error)
+            record_failure(cfs, vmid, time, error, target=target, job=job)
 
 
 def record_verified(cfs: Cfs, directory: Store, name: str, node: str | None, time: float) -> None:
-    """Record a verification if it was of the guest's last good backup. ``node``: as for `retract`."""
+    """Record a verification if it was of a target's last good backup. ``node``: as for `retract`."""
+
+    def change(copy: BackupStatus) -> BackupStatus:
+        return replace(copy, verified=int(time)) if node in (None, copy.node) else copy
+
     if (archive := parse_backup_name(name)) is not None and archive.vmid is not None:
-        status = read_status(cfs, archive.vmid)
-        if status.archive == directory.label(name) and node in (None, status.node):
-            _write(cfs, archive.vmid, replace(status, verified=int(time)))
+        _update_copy(cfs, archive.vmid, directory.label(name), change)
 
 
 def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
@@ -76,7 +83,7 @@ def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
     archive = parse_backup_name(name)
     if archive is None or archive.vmid is None or archive.started is None:
         return
-    status = read_status(cfs, archive.vmid)
+    status = read_status(cfs, archive.vmid).on(target_of(directory.label(name)))
     if status.archive != directory.label(name):
         return
     # A recorded node name that matches no member is this node's name from before a rename
@@ -91,10 +98,20 @@ def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
         if other.started is not None and other.started < archive.started
     ]
     time, label = max(earlier) if earlier else (None, None)
-    _write(cfs, archive.vmid, replace(status, time=time, archive=label, verified=None, disks=None))
+    _update_copy(
+        cfs,
+        archive.vmid,
+        directory.label(name),
+        lambda copy: replace(copy, time=time, archive=label, verified=None, disks=None),
+    )
 
 
-def _write(cfs: Cfs, vmid: int, status: BackupStatus) -> None:
-    if not cfs.exists(DIRECTORY):
-        cfs.make_directory(DIRECTORY)
-    cfs.write(status_path(vmid), status.to_bytes())
+def _update_copy(cfs: Cfs, vmid: int, archive: str, change: Callable[[BackupStatus], BackupStatus]) -> None:
+    def update(status: BackupStatus) -> BackupStatus:
+        copies = [change(each) if each.archive == archive else each for each in status.copies()]
+        if [each.time for each in copies] == [each.time for each in status.copies()]:
+            return status.with_copies(copies)
+        copies = sorted((each for each in copies if each.time), key=lambda each: -(each.time or 0))
+        return status.with_copies(copies)
+
+    update_status(cfs, vmid, update)

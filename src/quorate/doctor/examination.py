@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
 from quorate.doctor.checks.ha import CHECKUP_SECONDS, Checkup, check_ha
 from quorate.doctor.checks.table import CHECKS
-from quorate.doctor.checks.vm_devices import device_mismatches
-from quorate.doctor.checks.vms import review_configs, review_images
 from quorate.doctor.gather import LOCAL_SECONDS, gather
-from quorate.doctor.problems import Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.doctor.rules import by_urgency, troubles
-from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.node.background_call import Look
 from quorate.node.host import Host
 
@@ -24,11 +20,8 @@ T = TypeVar("T")
 def examine(host: Host, timeout: float | None = None) -> tuple[list[Trouble], list[str]]:
     """Return the problems, most urgent first, and what could not be checked. Changes nothing."""
     started, seconds = time.monotonic(), timeout or LOCAL_SECONDS
-    configs, images = Look(partial(review_configs, host)), Look(partial(review_images, host))
     ha = Look(partial(check_ha, host))
     running = [(check, Look(partial(check.run, host))) for check in CHECKS]
-    mismatches = Look(partial(device_mismatches, host))
-    states = Look(partial(paused_by_io_error, host.settings))
     facts = gather(host, seconds)
     unchecked = [*facts.unchecked]
 
@@ -38,21 +31,16 @@ def examine(host: Host, timeout: float | None = None) -> tuple[list[Trouble], li
             unchecked.append(f"{subject}: {call.failure}")
         return value
 
-    facts, checkup = replace(facts, io_errors=result("the VMs' run states", states) or ()), Checkup()
-    if facts.mounted:
-        facts = replace(facts, device_mismatches=result("the VMs' devices", mismatches) or {})
-        findings = (result("the VMs' configs", configs) or []) + (
-            result("the VMs' disk images", images) or []
-        )
-        facts = replace(facts, vm_findings=findings)
-        checkup = result("HA", ha, CHECKUP_SECONDS + seconds) or checkup
-        unchecked += checkup.unchecked
-    problems: list[Trouble] = []
+    checkup = (result("HA", ha, CHECKUP_SECONDS + seconds) if facts.mounted else None) or Checkup()
+    unchecked += checkup.unchecked
+    problems = [*troubles(facts), *checkup.troubles]
     for check, call in running:
         if facts.mounted:
-            problems += result(check.subject, call, check.timeout) or ()
+            found = result(check.subject, call, max(check.timeout or 0, seconds)) or ()
+            # These repeat, from published facts, some of what the doctor has just seen for itself
+            seen = {(each.kind, each.subject, each.part) for each in problems if check.is_deep}
+            problems += (each for each in found if (each.kind, each.subject, each.part) not in seen)
         elif not check.needs_mount:
             problems += call.result(started + seconds) or ()
-    return by_urgency(
-        [*troubles(replace(facts, unchecked=unchecked)), *problems, *checkup.troubles]
-    ), unchecked
+    unchecked += (each.evidence for each in problems if each.kind is Kind.CHECK_FAILED)
+    return by_urgency(each for each in problems if each.kind is not Kind.CHECK_FAILED), unchecked

@@ -778,3 +778,5 @@ class Trouble:
 
     Empty for the node that found it.
     """
+    part: str = field(default="", compare=False)
+    """Which part of the subject has it, such as the target of a guest's backup."""

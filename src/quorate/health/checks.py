@@ -1,41 +1,35 @@
-"""The table of the checks that each node runs by itself: the doctor's, and light forms of its other rules."""
+"""The checks that each node runs by itself: the common table, with light forms of the doctor's deep ones."""
 
 from __future__ import annotations
 
-import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, skipped_storages
 from quorate.doctor.checks import table, zfs
 from quorate.doctor.checks.ha import check_ha
-from quorate.doctor.checks.table import QUICK, RARE, REGULAR, Check
-from quorate.doctor.checks.vm_devices import device_mismatches
-from quorate.doctor.checks.vms import review_configs, review_images
+from quorate.doctor.checks.space import FULL_SHARE as FULL_SHARE, full_storages
+from quorate.doctor.checks.table import QUICK, RARE, REGULAR, Check, by_rules
 from quorate.doctor.disks import stuck_shares
-from quorate.doctor.facts import Facts, StorageState
+from quorate.doctor.facts import StorageState
 from quorate.doctor.gather import gather_cluster
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.doctor.rules import troubles
 from quorate.doctor.services import probe_api
 from quorate.doctor.storages import read_failing_disks, read_pools
-from quorate.forkserver.launcher import SOCKET
 from quorate.guests.core.replicas.jobs import local_jobs
-from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.node.host import Host
 from quorate.protection.snapshot import STALE_SECONDS, Snapshot
 from quorate.storage.status import read_alerts
 
-FULL_SHARE: Final = 0.95
 LOCAL_SECONDS: Final = 20.0
 """Longer than the doctor's: nobody waits, and the node may be busy."""
 COVERED_ELSEWHERE: Final = frozenset(
     {
         *(Kind.NO_QUORUM, Kind.NODE_OFFLINE),  # by the verdict, without delay
-        *(Kind.HA_NO_FAILOVER, Kind.HA_MEMORY, Kind.BACKUP_FAILED, Kind.BACKUP_OVERDUE),  # for each guest
-        Kind.BACKUP_UNAVAILABLE,
+        *(Kind.HA_NO_FAILOVER, Kind.HA_MEMORY, Kind.BACKUP_UNAVAILABLE),  # for each guest
     }
 )
 _SEEN_FROM_OUTSIDE: Final = frozenset(
@@ -48,10 +42,6 @@ _SEEN_FROM_OUTSIDE: Final = frozenset(
         Kind.WRONG_KEY,
     }
 )
-
-
-def _by_rules(host: Host, **facts: Any) -> list[Trouble]:
-    return troubles(Facts(node=host.node, now=host.clock.now(), **facts))
 
 
 def _unchecked(texts: Iterable[str]) -> list[Trouble]:
@@ -70,21 +60,7 @@ def _node(host: Host) -> list[Trouble]:
     if not stopped.keys() & {"pveproxy", "pvedaemon"} and (failure := probe_api(host.local_ip())):
         commands = ("journalctl -b -u pveproxy -u pvedaemon", "systemctl restart pvedaemon pveproxy")
         found.append(Trouble(Kind.API_UNREACHABLE, f"{host.node}: {failure.reason}", commands))
-    return found if "pvedaemon" in stopped else found + _fork_server(host)
-
-
-def _fork_server(host: Host) -> list[Trouble]:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as client:
-        client.settimeout(LOCAL_SECONDS)
-        try:
-            client.connect(str(host.settings.at(SOCKET)))
-        except OSError as err:
-            return [
-                Trouble(
-                    Kind.SLOW_COMMANDS, f"cannot connect to {SOCKET}: {err}", ("systemctl reload pvedaemon",)
-                )
-            ]
-    return []
+    return found
 
 
 def _neighbour(host: Host) -> list[Trouble]:
@@ -109,7 +85,7 @@ def _storages(host: Host) -> list[Trouble]:
     """Evaluate what pvestatd has measured."""
     snapshot = Snapshot(host)
     if snapshot.now - (snapshot.state.clock(host.node) or 0) > STALE_SECONDS:
-        return _by_rules(
+        return by_rules(
             host, stopped_units={"pvestatd": "it sends no status, so that of storages is unknown"}
         )
     failures = {
@@ -121,44 +97,17 @@ def _storages(host: Host) -> list[Trouble]:
     states = [StorageState(name=name, failure=text) for name, text in failures.items()]
     read_only = read_alerts(host.settings).read_only
     states += (StorageState(name=name, read_only=text) for name, text in read_only.items())
-    return [*_by_rules(host, storages=states), *_full_storages(snapshot)]
-
-
-def _full_storages(snapshot: Snapshot) -> Iterator[Trouble]:
-    node, thin = snapshot.host.node, read_alerts(snapshot.host.settings).warnings
-    for name in snapshot.state.storages:
-        listing, subject = f"pvesm list {name}", f"storage/{node}/{name}"
-        if name in thin:
-            yield Trouble(
-                Kind.THIN_POOL_FULL, f"storage '{name}': {thin[name]}", (listing, "pvecm doctor"), subject
-            )
-        elif (share := snapshot.used_share(node, name)) >= FULL_SHARE:
-            yield Trouble(Kind.STORAGE_FULL, f"storage '{name}': {share:.0%} is used", (listing,), subject)
+    return [*by_rules(host, storages=states), *full_storages(snapshot)]
 
 
 CHECKS: Final = (
     Check("HA", _ha, interval=QUICK),
     Check("the storages", _storages, interval=QUICK),
-    Check("the ZFS pools", lambda host: _by_rules(host, zfs_pools=read_pools(host)), interval=QUICK),
+    Check("the ZFS pools", lambda host: by_rules(host, zfs_pools=read_pools(host)), interval=QUICK),
     Check("this node", _node, interval=REGULAR),
-    Check("the shares", lambda host: _by_rules(host, stuck=stuck_shares(host.settings)), interval=REGULAR),
+    Check("the shares", lambda host: by_rules(host, stuck=stuck_shares(host.settings)), interval=REGULAR),
     Check("ZFS's error counts", zfs.diagnose, interval=REGULAR),
-    Check(
-        "the VMs' run states",
-        lambda host: _by_rules(host, io_errors=paused_by_io_error(host.settings)),
-        interval=REGULAR,
-    ),
     Check("the next node", _neighbour),
-    Check(
-        "the VMs' devices",
-        lambda host: _by_rules(host, device_mismatches=device_mismatches(host)),
-        interval=RARE,
-    ),
-    Check(
-        "the VMs' volumes",
-        lambda host: _by_rules(host, vm_findings=review_configs(host) + review_images(host)),
-        interval=RARE,
-    ),
-    Check("SMART", lambda host: _by_rules(host, failing_disks=read_failing_disks(host)), interval=RARE),
-    *table.CHECKS,
+    Check("SMART", lambda host: by_rules(host, failing_disks=read_failing_disks(host)), interval=RARE),
+    *(check for check in table.CHECKS if not check.is_deep),
 )

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from quorate.base.records import Record
+from quorate.doctor.checks.guests import guest_troubles
 from quorate.doctor.checks.ha import is_configured
 from quorate.doctor.checks.table import QUICK, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.start.published import PublishedChecks
 from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
 from quorate.health.findings import Finding, to_findings
-from quorate.health.guest_troubles import guest_troubles
 from quorate.health.local_facts import collect_facts
 from quorate.health.notifier import Notifier
 from quorate.health.reports import Report, refresh_requests, to_values
@@ -126,6 +127,7 @@ class Monitor:
             states={vmid: [answer.state for answer in pair] for vmid, pair in self._guests.items()},
             answers={vmid: [answer.to_api() for answer in pair] for vmid, pair in self._guests.items()},
             refreshed=sorted(self._refreshed or ()),
+            local_only=[vmid for vmid, pair in self._guests.items() if "local-only" in pair.backup.details],
         )
         self._publish(to_values(report))
         try:
@@ -145,10 +147,10 @@ class Monitor:
         if changed := [(key, value) for key, value in values.items() if cfs.status_get(key) != value]:
             cfs.status_set_many(changed)
 
-    def _found(self, kind: Kind) -> dict[str, int]:
+    def _found(self, kind: Kind, *, by_part: bool = False) -> dict[str, int]:
         """Return by VMID when a check last found this problem."""
         return {
-            each.subject.partition("/")[2]: slot.time
+            each.subject.partition("/")[2] + (f" {each.part}" if by_part else ""): slot.time
             for slot in self._runner.slots
             for each in slot.troubles
             if each.kind is kind
@@ -156,6 +158,7 @@ class Monitor:
 
     def _publish_facts(self, host: Host) -> list[Trouble]:
         facts = collect_facts(host, self._found(Kind.BACKUP_UNAVAILABLE), self._found(Kind.REPLICA_MISSING))
+        facts = replace(facts, missing_copies=self._found(Kind.BACKUP_UNAVAILABLE, by_part=True))
         self._publish({node_facts.KEY: facts.to_value()})
         if facts.has_crm or not is_configured(host):
             return []

@@ -41,6 +41,8 @@ class Report:
     """Those answers in full. The verdict does not need to read them."""
     refreshed: Sequence[str] = ()
     """The refresh requests after which all checks have run."""
+    local_only: Sequence[int] = ()
+    """The guests whose disks and backups would be lost with the node."""
 
 
 def to_values(report: Report) -> dict[str, bytes]:
@@ -49,6 +51,7 @@ def to_values(report: Report) -> dict[str, bytes]:
         "findings": _paginate(report.findings),
         "states": _paginate([*report.states.items()]),
         "answers": _paginate([*report.answers.items()]),
+        "local": _paginate(report.local_only),
     }
     values = {
         _key(name, number): page for name, pages in sections.items() for number, page in enumerate(pages)
@@ -104,6 +107,7 @@ def _read(cfs: Cfs, node: str, head: Mapping[str, Any], with_answers: bool) -> R
         findings=[Finding(*entry[: len(Finding._fields)]) for entry in _entries(section("findings"))],
         states=_states(node, section("states")),
         answers=dict(_entries(section("answers"))) if with_answers else {},
+        local_only=tuple(_entries(section("local"))) if "local" in head["pages"] else (),
     )
 
 

@@ -19,7 +19,7 @@ from quorate.health.reports import Report, read_reports
 
 SILENCE_SECONDS: Final = 90
 """A report's maximum age; longer than a restart of the daemon and its longest interval together."""
-COUNTS: Final = ("total", "protected", "at-risk", "unknown", "without-ha", "without-backup")
+COUNTS: Final = ("total", "protected", "at-risk", "unknown", "without-ha", "without-backup", "local-only")
 _ORDER: Final = {kind.name: index for index, kind in enumerate(Kind)}
 
 
@@ -100,12 +100,23 @@ class Verdict:
     def count(self, vmids: Iterable[int]) -> dict[str, int]:
         """Return the `COUNTS` of these guests, without templates."""
         counts = dict.fromkeys(COUNTS, 0)
-        pairs = Counter(self.states(vmid) for vmid in vmids if not self.state.is_template(vmid))
-        for pair, number in pairs.items():
+        local = {vmid for report in self.current.values() for vmid in report.local_only}
+        pairs = Counter(
+            (self.states(vmid), vmid in local) for vmid in vmids if not self.state.is_template(vmid)
+        )
+        for (pair, is_local), number in pairs.items():
             is_at_risk = "error" in pair or "warning" in pair
             is_unknown = not is_at_risk and "unknown" in pair
-            is_protected = "ok" in pair and not (is_at_risk or is_unknown)
-            applies = (True, is_protected, is_at_risk, is_unknown, pair[0] == "none", pair[1] == "none")
+            is_protected = "ok" in pair and not (is_at_risk or is_unknown or is_local)
+            applies = (
+                True,
+                is_protected,
+                is_at_risk,
+                is_unknown,
+                pair[0] == "none",
+                pair[1] == "none",
+                is_local,
+            )
             for name, holds in zip(COUNTS, applies, strict=True):
                 counts[name] += number * holds
         return counts

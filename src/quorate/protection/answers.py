@@ -17,6 +17,7 @@ State = Literal["ok", "warning", "error", "none", "unknown"]
 """``none``: this protection was not asked for."""
 Place = Literal["same-node", "other-node", "shared", "off-site"]
 
+LOCAL_ONLY: Final = "Its backups would be lost with its node: add a job with a shared or off-site storage."
 CUT_OFF: Final = "If its node is only cut off, it also loses what it writes until that node is reset."
 
 
@@ -25,14 +26,30 @@ class Answer:
     state: State
     text: str
     code: str | None = None
-    """Of the health finding that it causes."""
+    """The first of its `codes`."""
     details: Mapping[str, object] = field(default_factory=dict)
     is_checkable: bool = True
     """False if it is unknown because only Proxmox VE could tell, and not because a check failed."""
+    further_codes: Sequence[str] = ()
+    parts: Mapping[str, Answer] = field(default_factory=dict)
+    """Of a backup answer: one for each target of the guest's jobs."""
+
+    @property
+    def codes(self) -> list[str]:
+        """Of all health findings that it causes."""
+        return [self.code, *self.further_codes] if self.code else []
+
+    def is_ok_on(self, target: str) -> bool:
+        return target in self.parts and self.parts[target].state == "ok"
 
     def to_api(self) -> dict[str, Any]:
         known = {key: value for key, value in self.details.items() if value is not None}
-        return {"state": self.state, "text": self.text, **known}
+        return {
+            "state": self.state,
+            "text": self.text,
+            **known,
+            **({"codes": self.codes} if self.code else {}),
+        }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,7 +130,7 @@ class BackupFacts:
     unavailable: str | None = None
     """Why the last archive cannot be read."""
     job_problem: str | None = None
-    """Why none of the jobs could run."""
+    """Why one of the jobs cannot run."""
     is_overdue: bool = False
     excluded: Sequence[str] = ()
     unsaved: Sequence[str] = ()
@@ -122,6 +139,8 @@ class BackupFacts:
     test: RestoreResult | None = None
     asks_for_tests: bool = False
     is_test_overdue: bool = False
+    may_be_unrecorded: bool = False
+    """An older version may have replaced the record of its last backup with another job's."""
 
 
 def backup_answer(facts: BackupFacts) -> Answer:
@@ -137,6 +156,8 @@ def backup_answer(facts: BackupFacts) -> Answer:
         if facts.test is not None and facts.test.has_passed:
             details["restore-tested"] = facts.test.time
         text = _describe_backup(facts, status.time)
+    elif facts.jobs and facts.may_be_unrecorded:
+        text = f"unknown until job '{facts.jobs[0]}' runs again, because version 0.4 has not kept its result"
     elif facts.jobs:
         text = f"no backup, although job '{facts.jobs[0]}' covers it"
     else:
@@ -144,8 +165,9 @@ def backup_answer(facts: BackupFacts) -> Answer:
     if not facts.jobs:
         text = "; ".join(filter(None, (text, _test_failure(facts), "no job renews it")))
         return Answer("none", text, None, details)
+    job = "".join(f" of job '{each.job}'" for each in status.failures if each.job)
     problems = {
-        "BACKUP_FAILED": status.error and f"the newest attempt failed: {status.error}",
+        "BACKUP_FAILED": status.error and f"the newest attempt{job} failed: {status.error}",
         "BACKUP_OVERDUE": facts.is_overdue and "by its schedule, two runs are overdue",
         "BACKUP_JOB_INVALID": facts.job_problem,
         "RESTORE_TEST_FAILED": _test_failure(facts),
@@ -155,18 +177,35 @@ def backup_answer(facts: BackupFacts) -> Answer:
     text = "; ".join([text, *(str(problems[code]) for code in codes)])
     if facts.unavailable:
         codes.insert(0, "BACKUP_UNAVAILABLE")
-    if status.time is None or not facts.has_data or facts.unsaved:
+    if (status.time is None and not facts.may_be_unrecorded) or not facts.has_data or facts.unsaved:
         codes.append("BACKUP_NONE")
-    return Answer("warning", text, codes[0], details) if codes else Answer("ok", text, None, details)
+    if not codes and status.time is None:
+        return not_checkable(text)
+    return Answer(
+        "warning" if codes else "ok", text, next(iter(codes), None), details, further_codes=codes[1:]
+    )
+
+
+def combine_backups(parts: Mapping[str, Answer], by_hand: Answer | None = None) -> Answer:
+    """Join the answers for each target; the worst counts. ``by_hand``: a newer backup elsewhere."""
+    answers = [*parts.values(), *filter(None, [by_hand])]
+    codes = [*dict.fromkeys(code for each in answers for code in each.codes)]
+    return Answer(
+        max((each.state for each in parts.values()), key=("ok", "unknown", "warning").index),
+        ". Also: ".join(each.text for each in answers),
+        next(iter(codes), None),
+        max((each.details for each in answers), key=lambda details: int(str(details.get("time", 0)))),
+        further_codes=codes[1:],
+        parts=parts,
+    )
 
 
 def _describe_backup(facts: BackupFacts, time: int) -> str:
     status, archive = facts.status, facts.status.archive or ""
-    storage = archive.rpartition("/")[0] if archive.startswith("/") else archive.partition(":")[0]
     place = {"same-node": "same node", "other-node": f"node {facts.server or status.node}"}.get(
         facts.place, facts.place
     )
-    parts = [f"a backup of {_minute(time)} on '{storage}' ({place})"]
+    parts = [f"a backup of {_minute(time)} on '{status.target}' ({place})"]
     parts.append(f"verified at {_minute(status.verified)}" if status.verified else "not verified")
     if facts.test is not None and facts.test.has_passed:
         which = "" if facts.test.archive == archive else f"the backup of {_minute(facts.test.backup_time)} "

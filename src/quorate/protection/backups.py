@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.backup.jobs import next_run, read_jobs
-from quorate.backup.overview import Protection, is_overdue, is_test_overdue
+from quorate.backup.overview import Protection, has_missed_two, is_overdue, is_test_overdue
 from quorate.backup.restore_test.records import read_result
 from quorate.backup.sources import choose_volumes
 from quorate.base.errors import QuorateError
@@ -13,7 +13,7 @@ from quorate.config.backup.jobs import Job
 from quorate.config.backup.repository import remote_address, serving_node
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.entries import entries
-from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer, unknown
+from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer, combine_backups, unknown
 from quorate.protection.snapshot import Snapshot
 from quorate.storage.backends.restic.setup import read_state
 from quorate.storage.traits import traits_of
@@ -32,11 +32,25 @@ class Backups:
         }
 
     def answer(self, guest: Protection) -> Answer:
+        """Assess each target of the guest's jobs by itself, so that no success hides a failure."""
+        status, groups = guest.backup, guest.jobs_by_target()
+        by_hand = None
+        if not groups or (status.time is not None and status.target not in groups):
+            by_hand = self._on_target(guest, status.target, [])
+            if not groups:
+                return by_hand
+        return combine_backups(
+            {target: self._on_target(guest, target, jobs) for target, jobs in groups.items()}, by_hand
+        )
+
+    def _on_target(self, guest: Protection, target: str, names: list[str]) -> Answer:
+        since = guest.backup.complete_since
+        guest = replace(guest, jobs=names, backup=guest.backup.on(target, names))
         snapshot, jobs = self._snapshot, [self._jobs[name] for name in guest.jobs if name in self._jobs]
         if not jobs and guest.backup.time is None:
             return backup_answer(BackupFacts(status=guest.backup))
-        problems = [self._job_problem(job, guest.node) for job in jobs]
-        job_problem = f"job '{jobs[0].id}' cannot run: {problems[0]}" if jobs and all(problems) else None
+        problems = ((job.id, self._job_problem(job, guest.node)) for job in jobs)
+        job_problem = next((f"job '{name}' cannot run: {text}" for name, text in problems if text), None)
         if jobs and guest.node in snapshot.proxmox:
             if job_problem:
                 return Answer("warning", job_problem, "BACKUP_JOB_INVALID")
@@ -54,28 +68,31 @@ class Backups:
         missing = [
             each.key
             for each in choices
-            if guest.backup.lacks(each.key, disks[each.key])
+            if (guest.backup.time is not None and guest.backup.lacks(each.key, disks[each.key]))
             or (guest.backup.disks is None and not each.included)
         ]
         server = self._server(guest)
         place, unavailable = self._locate(guest, server) if guest.backup.archive else ("same-node", None)
-        test = read_result(snapshot.cfs, guest.vmid)
+        test = read_result(snapshot.cfs, guest.vmid, target)
         tests = [each for job in jobs if (each := job.restore_tests)]
+        tested = test.time if test else max(since, guest.backup.first or 0)
+        is_unrecorded = bool(since) and guest.backup.time is None
+        is_unrecorded = is_unrecorded and not any(has_missed_two(job, since, snapshot.now) for job in jobs)
         return backup_answer(
             BackupFacts(
+                may_be_unrecorded=is_unrecorded,
                 test=test,
                 asks_for_tests=bool(tests),
-                is_test_overdue=bool(tests)
-                and is_test_overdue(
-                    snapshot.host.settings, guest.vmid, tests, test.time if test else 0, snapshot.now
-                ),
+                is_test_overdue=bool(tests and guest.backup.time)
+                and is_test_overdue(snapshot.host.settings, guest.vmid, tests, tested, snapshot.now),
                 status=self._with_verification(guest.backup),
                 jobs=guest.jobs,
                 place=place,
                 server=server,
                 unavailable=unavailable,
                 job_problem=job_problem,
-                is_overdue=is_overdue(snapshot.host.settings, guest, jobs, snapshot.now),
+                is_overdue=not is_unrecorded
+                and any(is_overdue(snapshot.host.settings, guest, [job], snapshot.now) for job in jobs),
                 excluded=missing,
                 unsaved=[each.key for each in choices if each.included and each.key in missing],
                 has_data=not choices
@@ -133,6 +150,8 @@ class Backups:
             nodes, tried = [node for node in nodes if not snapshot.storage_problem(node, name)], nodes
             if not nodes:
                 return place, snapshot.storage_problem(tried[0], name)
-        reports = (snapshot.facts[node].missing_archives for node in nodes if node in snapshot.facts)
-        is_missing = any(each.get(str(guest.vmid), 0) > (status.time or 0) for each in reports)
+        reports = (snapshot.facts[node] for node in nodes if node in snapshot.facts)
+        is_missing = any(
+            each.found_missing(guest.vmid, status.target) > (status.time or 0) for each in reports
+        )
         return place, "its file was not found" if is_missing else None

@@ -25,6 +25,8 @@ class NodeFacts:
     """The replication jobs whose last run failed."""
     missing_archives: Mapping[str, int] = field(default_factory=dict)
     """By VMID, when the guest's last backup was found to be missing."""
+    missing_copies: Mapping[str, int] | None = None
+    """The same by ``VMID TARGET``. Version 0.4 lacks it."""
     missing_replicas: Mapping[str, int] = field(default_factory=dict)
     """By VMID, when a volume of its replica on this node was found to be missing."""
     backup_runs: Mapping[str, tuple[int, str]] = field(default_factory=dict)
@@ -32,6 +34,12 @@ class NodeFacts:
     deliveries: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """By notification target, the ``time`` and ``error`` of the last delivery."""
     can_notify: bool = False
+
+    def found_missing(self, vmid: int, target: str) -> int:
+        """Return when the guest's last backup on this target was found to be missing, or 0."""
+        if self.missing_copies is None:
+            return self.missing_archives.get(str(vmid), 0)
+        return self.missing_copies.get(f"{vmid} {target}", 0)
 
     def to_value(self) -> bytes:
         return pack(asdict(self))

@@ -340,6 +340,6 @@ class _GuestPlanner:
                 self._plan.notes.append(
                     f"storage '{name}' has no retention: see 'pvesm set {name} --prune-backups'"
                 )
-        elif Backups(snapshot).answer(guest).state == "ok":
+        elif Backups(snapshot).answer(guest).is_ok_on(name):
             return
         self._step(f"back it up to '{name}' now", actions.back_up, self._host, self._vmid, name)

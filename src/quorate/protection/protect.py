@@ -53,4 +53,4 @@ def protect(host: Host, request: Request, plan: Plan) -> None:
 def _holds(result: Assessment, request: Request) -> bool:
     """A node of 0.4 cannot confirm the start; the printed answer says so."""
     is_set_up = result.failover.state in ("ok", "none") or not result.failover.is_checkable
-    return is_set_up and (request.backup is None or result.backup.state == "ok")
+    return is_set_up and (request.backup is None or result.backup.is_ok_on(request.backup))

@@ -169,7 +169,7 @@ def _start_task(host: Host, job: Job, only: Sequence[int] = ()) -> Upid | None:
     """A job that cannot run becomes a failed task with a notification, so that it does not go unnoticed."""
     # The daemon itself does not need all this
     from quorate.backup import report, run, sources, status
-    from quorate.backup.options import Options, merge
+    from quorate.backup.options import Options, job_target, merge
     from quorate.backup.source import BackupError
 
     given = {**job.options, "job-id": job.id}
@@ -193,7 +193,8 @@ def _start_task(host: Host, job: Job, only: Sequence[int] = ()) -> Upid | None:
     def fail(_upid: Upid) -> None:
         report.notify(host, Options(given, merge(given, {})), (), error)
         with suppress(*sources.FAILURES):  # the selection itself may be what is broken
-            status.record_skipped(host.cfs, run.select_guests(host, given)[0], host.node, time.time(), error)
+            vmids, target = run.select_guests(host, given)[0], job_target(host.settings, job)
+            status.record_skipped(host.cfs, vmids, host.node, time.time(), error, target=target, job=job.id)
         raise BackupError(error)
 
     return start_worker("vzdump", "", ROOT, fail, host.settings)

@@ -1,6 +1,5 @@
 """What ``pvecm doctor`` and the metrics say about backups."""
 
-import os
 import time
 from dataclasses import replace
 
@@ -25,8 +24,6 @@ from quorate.scheduler import backups as scheduled_backups
 from quorate.schema import Context
 from tests.unit.backup.backup_world import api as api, world as world
 
-DAY = 86400
-
 
 def host_of(world, scheduler=0):
     return Host(settings=world.api.settings, node="n1", run=lambda *_, **__: Result(scheduler))
@@ -41,19 +38,14 @@ def set_state(monkeypatch, host, **parts):
     monkeypatch.setattr(ClusterState, "state", lambda _: state)
 
 
-def test_doctor_reports_jobs_that_cannot_run_and_backups_that_failed_or_are_overdue(world):
-    host, jobs = host_of(world), world.mount / "jobs.cfg"
+def test_doctor_reports_jobs_that_cannot_run(world):
+    jobs = world.mount / "jobs.cfg"
     jobs.write_text("vzdump: a\n\tschedule daily UTC\n\tall 1\n\tstorage nas\n")
-    for vmid in (100, 101):
-        status.record_success(host.cfs, vmid, time.time() - DAY + 60, "nas:backup/x", "n1")
-    assert findings(host) == []
-    status.record_success(host.cfs, 100, time.time() - 3 * DAY, "nas:backup/x", "n1")
-    status.record_failure(host.cfs, 101, time.time(), "disk is gone")
+    assert findings(host_of(world)) == []
     jobs.write_text(f"{jobs.read_text()}\nvzdump: b\n\tvmid 101\n\tstorage disks\n")
-    invalid, stopped, overdue, failed = findings(host_of(world, scheduler=3))
+    invalid, stopped = findings(host_of(world, scheduler=3))
     assert "job 'b': it has no schedule; can't use storage 'disks'" in invalid[1]
-    assert [kind for kind, _ in (stopped, overdue)] == ["BACKUP_NOT_SCHEDULED", "BACKUP_OVERDUE"]
-    assert failed[1].startswith("guest 101: disk is gone")
+    assert stopped[0] == "BACKUP_NOT_SCHEDULED"
 
 
 def test_doctor_reports_a_damaged_history_of_a_guest_id(world):
@@ -150,14 +142,6 @@ def test_run_that_fails_as_a_whole_fails_each_of_its_local_guests(world, capfd):
         world.back_up(vmid="100,101,200", script="/bin/false")
     assert ["backup-error" in world.protection(vmid) for vmid in (100, 101, 200)] == [True, True, False]
     assert "WARN: this failure may reach nobody: target 'mail-to-root'" in capfd.readouterr().out
-
-
-def test_guest_without_any_backup_is_overdue_once_its_job_was_due_twice(world):
-    host, long_ago = host_of(world), int(time.time() - 3 * DAY)
-    (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tall 1\n\tstorage nas\n")
-    write_state(host.settings, "a", JobState(updated=long_ago))
-    os.utime(world.config(100), (long_ago, long_ago))  # 101 is new
-    assert [(kind, text[:9]) for kind, text in findings(host)] == [("BACKUP_OVERDUE", "guest 100")]
 
 
 def test_job_that_died_is_reported_until_its_guests_have_a_newer_backup(world):

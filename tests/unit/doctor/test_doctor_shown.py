@@ -11,7 +11,9 @@ from quorate.api.operations.nodes import doctor as operation
 from quorate.base.settings import Settings
 from quorate.cli.commands.pvecm.main import main
 from quorate.doctor import examination
+from quorate.doctor.checks.table import Check
 from quorate.doctor.facts import Facts
+from quorate.doctor.problems import Kind, Trouble
 from tests.unit.api.cluster_world import Api
 
 FULL = {"votes": 1, "expected": 3, "needed": 2, "quorate": False}
@@ -22,7 +24,8 @@ def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     """The facts that the next look finds."""
     facts: dict[str, object] = {}
     monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
-    checks = [check for check in examination.CHECKS if check.subject != "backups"]  # that needs pmxcfs
+    # The others need pmxcfs
+    checks = [check for check in examination.CHECKS if check.subject != "backups" and not check.is_deep]
     monkeypatch.setattr(examination, "CHECKS", checks)
     monkeypatch.setattr("quorate.cli.commands.pvecm.main.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected
@@ -85,3 +88,15 @@ def test_the_api_tells_the_same(found: dict[str, object], tmp_path: Path) -> Non
     found["mounted"] = None
     result = Api(Settings(root=tmp_path))("GET", "/nodes/n1/doctor")
     assert (result["status"], result["troubles"][0]["code"]) == ("error", "FILE_SYSTEM_DOWN")
+
+
+def test_deep_rows_add_no_duplicate_and_their_failures_are_unknown(found, tmp_path, monkeypatch):
+    def missing(text, target):
+        return Trouble(Kind.BACKUP_UNAVAILABLE, text, (), "guest/100", target)
+
+    published = [missing("old", "nas"), missing("other", "away"), Trouble(Kind.CHECK_FAILED, "silent", ())]
+    checks = [Check("a", lambda _: [missing("new", "nas")]), Check("b", lambda _: published, is_deep=True)]
+    monkeypatch.setattr(examination, "CHECKS", checks)
+    result = Api(Settings(root=tmp_path))("GET", "/nodes/n1/doctor")
+    assert [each["evidence"] for each in result["troubles"]] == ["new", "other"]
+    assert result["unchecked"] == ["silent"]

@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.doctor.checks.guests import guest_troubles
 from quorate.doctor.problems import Kind
-from quorate.health.guest_troubles import guest_troubles
 from quorate.protection import answers
 from quorate.protection.assessment import Assessment
 

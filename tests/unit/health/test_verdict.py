@@ -47,6 +47,11 @@ def test_cluster_with_current_reports_is_green():
     assert (keys(verdict()), verdict().count([100])["protected"]) == ([], 1)
 
 
+def test_guest_whose_data_is_all_on_its_node_is_not_protected():
+    subject = verdict(n2={"states": {100: ["none", "ok"]}, "local_only": [100]})
+    assert subject.count([100]).items() >= {"protected": 0, "local-only": 1, "at-risk": 0}.items()
+
+
 @pytest.mark.parametrize("report", [None, {"time": NOW - SILENCE_SECONDS - 1}, {"time": NOW + 3600}])
 def test_silent_node_is_a_finding_and_its_guests_are_unknown(report):
     subject = verdict(n2=report)

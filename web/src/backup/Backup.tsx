@@ -22,7 +22,8 @@ const SELECTIONS = new Map<string, [label: string, includes: (guest: Protection)
   ["backup", ["All guests", () => true]],
   ["backup-at-risk", ["At risk", (guest) => worst(guest) === "error" || worst(guest) === "warning"]],
   ["backup-unknown", ["Unknown", (guest) => worst(guest) === "unknown"]],
-  ["backup-protected", ["Protected", (guest) => worst(guest) === "ok"]],
+  ["backup-protected", ["Protected", (guest) => worst(guest) === "ok" && !guest.backup["local-only"]]],
+  ["backup-local-only", ["Backed up only on their own node", ({ backup }) => Boolean(backup["local-only"])]],
   ["backup-without-ha", ["Without HA", ({ failover }) => failover.state === "none"]],
   ["backup-without-backup", ["Without backup job", ({ backup }) => backup.state === "none"]],
 ]);

@@ -12,6 +12,7 @@ const COUNTS = [
   ["at-risk", "error", "at risk"],
   ["unknown", "unknown", "unknown"],
   ["protected", "ok", "protected"],
+  ["local-only", "none", "backed up only on their own node"],
   ["without-ha", "none", "without HA"],
   ["without-backup", "none", "without backup job"],
 ] as const;

@@ -8,7 +8,7 @@ from pathlib import Path
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.backup.errors import BackupError
-from quorate.backup.options import Options
+from quorate.backup.options import Options, job_target
 from quorate.backup.restic.store import RepositoryStore, StoredBackup
 from quorate.backup.restore_test import records
 from quorate.backup.restore_test.run import Request, run_test
@@ -17,6 +17,7 @@ from quorate.backup.target import open_target
 from quorate.base.errors import QuorateError
 from quorate.config.backup.jobs import Job
 from quorate.config.backup.restore_test import DEFAULT_TIMEOUT, RestoreResult
+from quorate.config.backup.status import target_of
 from quorate.node.host import Host
 from quorate.storage.archive_names import ArchiveName
 from quorate.tasks import TaskInterrupted
@@ -24,7 +25,8 @@ from quorate.tasks import TaskInterrupted
 
 def run_job(host: Host, job: Job, guests: Sequence[int]) -> None:
     """Test these guests, beginning with the one that has waited longest. Raises QuorateError."""
-    last = {vmid: (records.read_result(host.cfs, vmid) or RestoreResult()).time for vmid in guests}
+    target = job_target(host.settings, job)
+    last = {vmid: _last_test(host, vmid, target).time for vmid in guests}
     failed = []
     for vmid in sorted(guests, key=last.__getitem__):
         try:
@@ -37,21 +39,23 @@ def run_job(host: Host, job: Job, guests: Sequence[int]) -> None:
         except (QuorateError, OSError) as err:
             host.out.error(f"ERROR: guest {vmid}: {err}")
             failed.append(vmid)
-            if (records.read_result(host.cfs, vmid) or RestoreResult()).time == last[
-                vmid
-            ]:  # it did not begin
+            if _last_test(host, vmid, target).time == last[vmid]:  # it did not begin
                 error = " ".join(str(err).split())[:MAX_ERROR]
-                result = RestoreResult(time=int(host.clock.now()), node=host.node, error=error)
+                result = RestoreResult(time=int(host.clock.now()), node=host.node, error=error, target=target)
                 records.write_result(host.cfs, vmid, result)
     if failed:
         raise BackupError(f"the restore test of guest {', '.join(map(str, failed))} failed")
 
 
 def counts_for_guest(host: Host, store: Store, name: ArchiveName) -> bool:
-    """Return whether a backup is the present guest's own, and not older than its last tested one."""
+    """Return whether a backup is the present guest's own, and not older than the last one tested there."""
     if name.vmid is None or name not in _own_backups(host, store, name.vmid):
         return False
-    return name.time >= (records.read_result(host.cfs, name.vmid) or RestoreResult()).backup_time
+    return name.time >= _last_test(host, name.vmid, target_of(store.label(name.name))).backup_time
+
+
+def _last_test(host: Host, vmid: int, target: str) -> RestoreResult:
+    return records.read_result(host.cfs, vmid, target) or RestoreResult()
 
 
 def _newest(host: Host, job: Job, vmid: int) -> Request | None:

@@ -9,7 +9,14 @@ from typing import Final, NamedTuple
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.config.backup.restore_test import IN_PROGRESS, VERSION, RestoreResult, parse_result, result_path
+from quorate.config.backup.restore_test import (
+    IN_PROGRESS,
+    VERSION,
+    RestoreResult,
+    parse_result,
+    result_path,
+    with_result,
+)
 from quorate.config.backup.status import DIRECTORY
 
 LOCK: Final = "/run/lock/pve-restore-test.lock"
@@ -26,9 +33,9 @@ class InProgress(NamedTuple):
     backup_time: int
 
 
-def read_result(cfs: Cfs, vmid: int) -> RestoreResult | None:
+def read_result(cfs: Cfs, vmid: int, target: str | None = None) -> RestoreResult | None:
     try:
-        return parse_result(cfs.read(result_path(vmid)))
+        return parse_result(cfs.read(result_path(vmid)), target)
     except FileNotFoundError:
         return None
 
@@ -36,7 +43,9 @@ def read_result(cfs: Cfs, vmid: int) -> RestoreResult | None:
 def write_result(cfs: Cfs, vmid: int, result: RestoreResult) -> None:
     if vmid in cfs.guests_fresh():  # the next guest with this VMID must not inherit it
         cfs.make_directory(DIRECTORY)
-        cfs.write(result_path(vmid), result.to_bytes())
+        with cfs.lock(f"backup-status-{vmid}"):
+            path = result_path(vmid)
+            cfs.write(path, with_result(cfs.read(path) if cfs.exists(path) else b"", result))
 
 
 def read_in_progress(cfs: Cfs, node: str) -> InProgress | None:

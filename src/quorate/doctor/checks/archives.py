@@ -1,4 +1,4 @@
-"""Checks that the archive of each guest's last good backup still exists. Blocks on a hanging storage."""
+"""Checks that each guest's last archive on each job's target still exists. Blocks on a hanging storage."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from quorate.backup.advice import backup_command
+from quorate.backup.overview import read_protection
 from quorate.backup.status import read_status
 from quorate.config.backup.status import DIRECTORY
 from quorate.doctor.problems import Kind, Trouble
@@ -24,20 +25,22 @@ def check_archives(host: Host) -> list[Trouble]:
         for name, storage in storages.definitions().items()
         if storage.shared and storage.is_for(host.node)
     }
-    for vmid, guest in host.cfs.guests().items():
-        status = read_status(host.cfs, vmid)
-        if (archive := status.archive) is None:
-            continue
-        if host.node != status.node and (host.node != guest.node or archive.partition(":")[0] not in shared):
+    for guest, status in (
+        (each, copy) for each in read_protection(host.settings) for copy in each.watched_copies()
+    ):
+        vmid, archive = guest.vmid, status.archive or ""
+        if host.node != status.node and (host.node != guest.node or status.target not in shared):
             continue
         with suppress(StorageError):  # the guest's protection shows a storage that was removed
             path = Path(archive if archive.startswith("/") else storages.path(archive))
             # Read again: a new backup may have pruned it meanwhile
-            if not path.exists() and read_status(host.cfs, vmid) == status:
+            if not path.exists() and status in read_status(host.cfs, vmid).copies():
                 evidence = f"guest {vmid}: '{archive}' was not found on {host.node}"
                 commands = (
                     "pvesm status",
-                    f"{guest.node}# {backup_command(vmid)}  # if it was deleted",
+                    f"{guest.node}# {backup_command(vmid, status.target)}  # if it was deleted",
                 )
-                troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, commands, f"guest/{vmid}"))
+                troubles.append(
+                    Trouble(Kind.BACKUP_UNAVAILABLE, evidence, commands, f"guest/{vmid}", status.target)
+                )
     return troubles

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from quorate.access.directory import directory_of
 from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
-from quorate.backup.log import TIME_FORMAT
 from quorate.backup.options import Options
-from quorate.backup.overview import Protection, is_overdue, read_protection
+from quorate.backup.overview import Protection, read_protection
 from quorate.backup.restore_test import records
 from quorate.backup.source import BackupError
 from quorate.backup.status import read_periods
@@ -29,7 +27,7 @@ from quorate.node.host import Host
 
 
 def check_backups(host: Host) -> list[Trouble]:
-    """Return the problems of backup jobs, results and locks. Raises CfsError, BackupError."""
+    """Return the problems of backup jobs and locks. Raises CfsError, BackupError."""
     jobs = {name: job for name, job in read_jobs(host.cfs).items() if job.enabled}
     troubles = [
         Trouble(Kind.BACKUP_JOB_INVALID, warning, (f"edit {DEFAULTS_FILE}",))
@@ -45,7 +43,6 @@ def check_backups(host: Host) -> list[Trouble]:
             host.settings, {vmid for vmid, each in host.cfs.guests().items() if each.node == host.node}
         )
         troubles += _job_troubles(host, jobs, guests)
-        troubles += filter(None, (_result_trouble(host, guest, jobs) for guest in guests))
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
     return [*troubles, *_stale_locks(host), *_test_leftovers(host), *_damaged_owners(host)]
 
@@ -108,7 +105,9 @@ def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble 
     state = with_result(host.settings, read_state(host.settings, job.id) or JobState())
     if state.error is None or job.values.get("node", host.node).lower() != host.node.lower():
         return None
-    records = [guest.backup for guest in guests if job.id in guest.jobs]
+    records = [
+        guest.backup.on(guest.job_targets[job.id], [job.id]) for guest in guests if job.id in guest.jobs
+    ]
     missed = any(each.error is None and (each.time or 0) < state.time for each in records)
     if not missed and not job.values.get("cluster-config"):
         return None
@@ -116,23 +115,6 @@ def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble 
     return Trouble(
         Kind.BACKUP_JOB_FAILED, evidence, ("pvenode task list --typefilter vzdump",), f"job/{job.id}"
     )
-
-
-def _result_trouble(host: Host, guest: Protection, jobs: Mapping[str, Job]) -> Trouble | None:
-    backup, own = guest.backup, [jobs[name] for name in guest.jobs if name in jobs]
-    last = (
-        "none is recorded" if backup.time is None else time.strftime(TIME_FORMAT, time.localtime(backup.time))
-    )
-    commands = (f"less /var/log/vzdump/{guest.kind}-{guest.vmid}.log",)
-    if own and backup.error is not None:
-        evidence = f"guest {guest.vmid}: {backup.error}; last good backup: {last}"
-        return Trouble(Kind.BACKUP_FAILED, evidence, commands, f"guest/{guest.vmid}")
-    if is_overdue(host.settings, guest, own, host.clock.now()):
-        evidence = f"guest {guest.vmid}: job '{own[0].id}' was due twice since its last good backup: {last}"
-        return Trouble(
-            Kind.BACKUP_OVERDUE, evidence, ("pvenode task list --typefilter vzdump",), f"guest/{guest.vmid}"
-        )
-    return None
 
 
 def _stale_locks(host: Host) -> Iterator[Trouble]:

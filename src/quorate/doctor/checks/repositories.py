@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from quorate.backup.advice import backup_command
+from quorate.backup.overview import read_protection
 from quorate.backup.status import read_status
 from quorate.config.backup.repository import DEFAULT_SCHEDULE, STATE_SUFFIX, RepositoryState
 from quorate.config.backup.status import DIRECTORY
@@ -68,21 +69,25 @@ def check_repositories(host: Host) -> list[Trouble]:
     ]
     if not usable:
         return []
-    local = [vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node]
-    last = {vmid: read_status(host.cfs, vmid).archive or "" for vmid in local}
+    local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
+    last = [
+        (guest.vmid, copy.archive or "")
+        for guest in read_protection(host.settings, local)
+        for copy in guest.watched_copies()
+    ]
     with ThreadPoolExecutor(len(usable)) as pool:
         listed = dict(zip((each.name for each in usable), pool.map(_names, usable), strict=True))
     troubles = []
-    for vmid, volid in last.items():
+    for vmid, volid in last:
         storage, _, name = volid.partition(":backup/")
         # Read again: a new backup may have pruned it meanwhile
         if (
             (names := listed.get(storage)) is not None
             and name not in names
-            and read_status(host.cfs, vmid).archive == volid
+            and read_status(host.cfs, vmid).on(storage).archive == volid
         ):
             evidence, command = f"guest {vmid}: '{volid}' was not found", backup_command(vmid, storage)
-            troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, (command,), f"guest/{vmid}"))
+            troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, (command,), f"guest/{vmid}", storage))
     return troubles
 
 

@@ -1,10 +1,10 @@
-"""The table of the checks that report problems directly. A new one needs only a row here."""
+"""The table of the checks of the doctor and of health. A new one needs only a row here."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from quorate.doctor.checks.acme import check_acme
 from quorate.doctor.checks.archives import check_archives
@@ -16,7 +16,9 @@ from quorate.doctor.checks.container_volumes import check_container_volumes
 from quorate.doctor.checks.containers import check_containers
 from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
-from quorate.doctor.checks.ha import check_fast_failover
+from quorate.doctor.checks.fork_server import check_fork_server
+from quorate.doctor.checks.guests import check_guests
+from quorate.doctor.checks.ha import CHECKUP_SECONDS, check_fast_failover
 from quorate.doctor.checks.lvm import check_lvm
 from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
@@ -26,6 +28,7 @@ from quorate.doctor.checks.replication import check_lost_writes, check_replicas,
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
 from quorate.doctor.checks.shared_settings import check_shared_settings
+from quorate.doctor.checks.space import check_space
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.doctor.checks.updates import (
     APT_SECONDS,
@@ -33,10 +36,14 @@ from quorate.doctor.checks.updates import (
     check_restarts,
     check_security_updates,
 )
+from quorate.doctor.checks.vm_devices import device_mismatches
 from quorate.doctor.checks.vm_layouts import review_layouts
-from quorate.doctor.checks.vms import review_requirements
+from quorate.doctor.checks.vms import review_configs, review_images, review_requirements
+from quorate.doctor.facts import Facts
 from quorate.doctor.merges import check_merges
 from quorate.doctor.problems import Trouble
+from quorate.doctor.rules import troubles
+from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.guests.start.prediction import GUEST_TIMEOUT
 from quorate.node.host import Host
 
@@ -58,9 +65,32 @@ class Check:
     """Without /etc/pve, its result is meaningless."""
     interval: float = SLOW
     """Seconds between two runs by the health daemon."""
+    is_deep: bool = False
+    """Only the doctor runs it. The health daemon gets the same findings as part of its other work."""
+
+
+def by_rules(host: Host, **facts: Any) -> list[Trouble]:
+    """Apply the doctor's rules to some of the `Facts`."""
+    return troubles(Facts(node=host.node, now=host.clock.now(), **facts))
 
 
 CHECKS: Final = (
+    Check(
+        "the VMs' run states",
+        lambda host: by_rules(host, io_errors=paused_by_io_error(host.settings)),
+        needs_mount=False,
+        interval=REGULAR,
+    ),
+    Check(
+        "the VMs' devices",
+        lambda host: by_rules(host, device_mismatches=device_mismatches(host)),
+        interval=RARE,
+    ),
+    Check("the VMs' configs", lambda host: by_rules(host, vm_findings=review_configs(host)), interval=RARE),
+    Check(
+        "the VMs' disk images", lambda host: by_rules(host, vm_findings=review_images(host)), interval=RARE
+    ),
+    Check("the fork server", check_fork_server, interval=REGULAR),
     Check("the VMs' requirements", review_requirements, timeout=GUEST_TIMEOUT + 5),
     Check("the template indexes", check_template_indexes, interval=RARE),
     Check("the VMs' layouts", review_layouts, interval=RARE),
@@ -91,4 +121,6 @@ CHECKS: Final = (
     Check("iSCSI paths", check_iscsi, interval=REGULAR),
     Check("volume groups and pools", check_pools, timeout=POOLS_SECONDS),
     Check("LVM", check_lvm, needs_mount=False),
+    Check("the storages' space", check_space, is_deep=True),
+    Check("the guests' protection", check_guests, timeout=CHECKUP_SECONDS, is_deep=True),
 )

@@ -103,7 +103,9 @@ def doctor(tenants, monkeypatch):
     monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0))
     need_a_node = ("backups", "unused volumes", "shared settings", "the VMs' requirements")
     monkeypatch.setattr(
-        examination, "CHECKS", [c for c in examination.CHECKS if c.subject not in need_a_node]
+        examination,
+        "CHECKS",
+        [c for c in examination.CHECKS if c.subject not in need_a_node and not c.is_deep],
     )
     return lambda: tenants("GET", "/nodes/n1/doctor")
 

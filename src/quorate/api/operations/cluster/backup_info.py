@@ -35,7 +35,7 @@ def _guests(ctx: Context) -> list[dict[str, object]]:
             "template": guest.is_template,
             "ha-state": guest.ha_state,
             "in-backup-job": bool(guest.jobs),
-            "backup-error": backup.error,
+            "backup-error": guest.error,
         }
         if backup.time is not None:
             row |= {"last-backup": backup.time, "last-backup-volid": backup.archive}
@@ -85,7 +85,9 @@ OPERATIONS: Final = [
                         description="Volume ID or path of that backup.", optional=True
                     ),
                     "backup-age": Integer(description="Age of that backup.", unit="seconds", optional=True),
-                    "backup-error": String(description="Why its newest backup failed, if so.", optional=True),
+                    "backup-error": String(
+                        description="Why its last backup, or a job's, failed.", optional=True
+                    ),
                     "replica-node": String(description="Node with its newest replica.", optional=True),
                     "replica-time": Integer(description="Time of that replica.", unit="epoch", optional=True),
                     "replica-age": Integer(description="Age of that replica.", unit="seconds", optional=True),

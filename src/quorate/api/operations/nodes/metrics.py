@@ -83,7 +83,9 @@ def guest_protection(ctx: Context) -> list[Family]:
     states = Family("quorate_guest_ha_state", "gauge", "1; the state of a guest's HA resource.")
     replicas = Family("quorate_guest_replica_age_seconds", "gauge", "Age of a guest's newest replica.")
     backups = Family("quorate_guest_backup_age_seconds", "gauge", "Age of a guest's last good backup.")
-    failed = Family("quorate_guest_backup_failed", "gauge", "Whether a guest's newest backup failed.")
+    failed = Family(
+        "quorate_guest_backup_failed", "gauge", "Whether a guest's last backup, or a job's, failed."
+    )
     covered = Family("quorate_guest_in_backup_job", "gauge", "Whether an enabled job backs a guest up.")
     try:
         guests, now = visible_guests(ctx), time.time()
@@ -97,8 +99,8 @@ def guest_protection(ctx: Context) -> list[Family]:
             replicas.add(max(0, int(now - guest.replica.time)), vmid=guest.vmid, node=guest.replica.node)
         if guest.backup.time is not None:
             backups.add(max(0, int(now - guest.backup.time)), vmid=guest.vmid)
-        if guest.backup.time is not None or guest.backup.error is not None:
-            failed.add(int(guest.backup.error is not None), vmid=guest.vmid)
+        if guest.backup.time is not None or guest.error is not None:
+            failed.add(int(guest.error is not None), vmid=guest.vmid)
     return [states, replicas, backups, failed, covered]
 
 

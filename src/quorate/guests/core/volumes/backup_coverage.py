@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 
 from quorate.base.errors import raising
 from quorate.cfs.client import Cfs, CfsError
-from quorate.config.backup.status import parse_status, status_path
+from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.records.backup_status import update_status
 from quorate.guests.core.replicas.entries import entries
 
 
@@ -24,9 +24,14 @@ def mark_unsaved(cfs: Cfs, vmid: int, current: Mapping[str, str], values: Mappin
     """Call before ``values`` are set in the config ``current``. Raises GuestError."""
     if not (replaced := new_volumes(current, values)):
         return
-    with raising(GuestError, CfsError), suppress(FileNotFoundError):
-        status = parse_status(cfs.read(status_path(vmid)))
-        if status.time is not None:
-            kept = status.disks and [key for key in status.disks if key not in replaced]
-            attached = (status.attached or {}) | dict.fromkeys(replaced, int(time.time()))
-            cfs.write(status_path(vmid), replace(status, disks=kept, attached=attached).to_bytes())
+
+    def change(status: BackupStatus) -> BackupStatus:
+        copies = [
+            replace(each, disks=each.disks and [key for key in each.disks if key not in replaced])
+            for each in status.copies()
+        ]
+        attached = (status.attached or {}) | dict.fromkeys(replaced, int(time.time()))
+        return replace(status.with_copies(copies), attached=attached) if copies else status
+
+    with raising(GuestError, CfsError):
+        update_status(cfs, vmid, change)

@@ -152,11 +152,12 @@ _FINDING: Final = Object(
 )
 _COUNTS: Final = {
     "total": "All guests except templates.",
-    "protected": "All protection that was asked for holds.",
+    "protected": "All protection that was asked for holds, and its data survives the loss of its node.",
     "at-risk": "Some of it does not hold.",
     "unknown": "There is no current assessment.",
     "without-ha": "No failover was asked for.",
     "without-backup": "No backup was asked for.",
+    "local-only": "It has no failover, and its backups are on the node that has its disks.",
 }
 _MODIFY: Final = Check("/", ("Sys.Modify",))
 

@@ -23,6 +23,7 @@ from quorate.schema import (
     All,
     ApiError,
     Array,
+    Boolean,
     Check,
     Context,
     Integer,
@@ -145,6 +146,7 @@ _ANSWER: Final[Parameters] = {
         description="'none': it was not asked for.", enum=("ok", "warning", "error", "none", "unknown")
     ),
     "text": String(description="The answer in words."),
+    "codes": Array(description="The health findings that it causes.", items=String(), optional=True),
 }
 _ROW: Final = Object(
     properties={
@@ -175,6 +177,8 @@ _ROW: Final = Object(
                     enum=("same-node", "other-node", "shared", "off-site"),
                     optional=True,
                 ),
+                "local-only": Boolean(description="Its disks and backups share one node.", optional=True),
+                "note": String(description="What the answer does not cover.", optional=True),
                 "verified": _seconds("When it was last verified.", "epoch"),
                 "restore-tested": _seconds("When it, or an earlier one, passed a restore test.", "epoch"),
             },

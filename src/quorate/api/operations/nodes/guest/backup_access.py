@@ -95,8 +95,8 @@ def _storage_of(host: Host, volume: str, path: Path) -> str | None:
     """Return the storage of a volume ID, or of a path that is its guest's last good backup."""
     name = parse_backup_name(path.name)
     if ":" not in volume.partition("/")[0] and name is not None and name.vmid is not None:
-        recorded = read_status(host.cfs, name.vmid).archive or ""
-        with suppress(StorageError, OSError):
-            if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
-                volume = recorded
+        for recorded in (each.archive or "" for each in read_status(host.cfs, name.vmid).copies()):
+            with suppress(StorageError, OSError):
+                if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
+                    volume = recorded
     return volume.partition(":")[0] if ":" in volume.partition("/")[0] else None

@@ -1,0 +1,28 @@
+"""Checks that commands can be forked from pvedaemon's server."""
+
+from __future__ import annotations
+
+import socket
+from typing import Final
+
+from quorate.doctor.problems import Kind, Trouble
+from quorate.forkserver.launcher import SOCKET
+from quorate.node.host import Host
+
+TIMEOUT: Final = 5.0
+
+
+def check_fork_server(host: Host) -> list[Trouble]:
+    if not host.settings.at("/run/systemd/units/invocation:pvedaemon.service").is_symlink():
+        return []  # a stopped service has its own finding
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as client:
+        client.settimeout(TIMEOUT)
+        try:
+            client.connect(str(host.settings.at(SOCKET)))
+        except OSError as err:
+            return [
+                Trouble(
+                    Kind.SLOW_COMMANDS, f"cannot connect to {SOCKET}: {err}", ("systemctl reload pvedaemon",)
+                )
+            ]
+    return []

@@ -1,0 +1,1 @@
+"""What the cluster records about a guest outside its config."""
