@@ -550,6 +550,7 @@ MODULES: Final = {
     "quorate.ha.engine.schedulers": "quorate.ha.engine.placement.schedulers",
     "quorate.ha.engine.selection": "quorate.ha.engine.placement.selection",
     "quorate.health.guest_troubles": "quorate.doctor.checks.guests",
+    "quorate.health.mutes": "quorate.cfs.health_mutes",
     "quorate.host": "quorate.node",
     "quorate.host.altnames": "quorate.node.net.altnames",
     "quorate.host.certificates": "quorate.node.certificates",

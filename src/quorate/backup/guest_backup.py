@@ -24,7 +24,8 @@ from quorate.backup.options import Options
 from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
 from quorate.base.dataclass import dataclass
-from quorate.cfs.client import CfsError
+from quorate.cfs.client import CfsError, Guest
+from quorate.cfs.guest_records.identity import verify_guest
 from quorate.config.backup.options import expand_notes
 from quorate.config.backup.owners import DAMAGED, owners_path
 from quorate.config.guest import PENDING
@@ -125,6 +126,8 @@ class GuestBackup:
 
     @cached_property
     def _origin(self) -> Origin:
+        if verify_guest(self._host.cfs, self._vmid, Guest(self._host.node, self._kind), int(self._started)):
+            self.log.info("the guest was recreated: earlier backups with its ID are a former guest's")
         return origin_of(self._host.cfs, self._vmid)
 
     @cached_property

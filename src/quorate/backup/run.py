@@ -208,7 +208,9 @@ class Run:
         for vmid, outcome in zip(self._request.guests, [*self._outcomes], strict=True):
             has_quorum = await_quorum(self._host) if has_quorum else self._host.cfs.quorate()
             guest = self._host.cfs.guests_fresh().get(vmid)
-            last = status.read_status(self._host.cfs, vmid).on(self._options.target, [self._request.job])
+            last = status.read_status(self._host.cfs, vmid).on(
+                self._options.target, [self._request.job or ""]
+            )
             has_failed = bool(last.error)
             if guest is None:
                 outcome.error = f"unable to find VM '{vmid}'"

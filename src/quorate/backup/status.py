@@ -8,23 +8,19 @@ from typing import Final
 
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
-from quorate.config.backup.owners import Period, owners_path, parse_periods
+from quorate.cfs.guest_records.backup_status import (
+    read_periods as read_periods,
+    read_status as read_status,
+    update_status,
+)
 from quorate.config.backup.status import (
     BackupStatus,
     Failure,
     target_of,
 )
-from quorate.guests.core.records.backup_status import read_status as read_status, update_status
 from quorate.storage.archive_names import parse_backup_name
 
 MAX_ERROR: Final = 300
-
-
-def read_periods(cfs: Cfs, vmid: int) -> list[Period]:
-    try:
-        return parse_periods(cfs.read(owners_path(vmid)))
-    except FileNotFoundError:
-        return []
 
 
 def record_success(

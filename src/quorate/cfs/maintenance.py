@@ -18,7 +18,10 @@ HEARTBEAT_KEY: Final = "kv/upgrade-agent"
 
 def read_drain(cfs: Cfs, node: str) -> Drain | None:
     """Costs one ``lstat`` for a node that is not drained: every start of a guest calls it."""
-    return _read(cfs, drain_file(node), parse_drain) if cfs.exists(drain_file(node)) else None
+    drain = _read(cfs, drain_file(node), parse_drain) if cfs.exists(drain_file(node)) else None
+    if drain is not None and drain.identities:
+        _drop_former_guests(cfs, drain)
+    return drain
 
 
 def read_drains(cfs: Cfs, nodes: Iterable[str]) -> dict[str, Drain]:
@@ -30,6 +33,11 @@ def write_drain(cfs: Cfs, node: str, drain: Drain | None) -> None:
     if drain is None:
         cfs.remove(drain_file(node))
     else:
+        from quorate.cfs.guest_records.identity import ensure_identity  # a start does not need it
+
+        for vmid in {*drain.guests, *drain.stopped, *drain.ignored}:
+            if str(vmid) not in drain.identities:
+                drain.identities[str(vmid)] = ensure_identity(cfs, vmid).guest
         cfs.write(drain_file(node), dump_object(drain))
 
 
@@ -84,3 +92,14 @@ def _read(cfs: Cfs, path: str, parse: Callable[[bytes], T]) -> T | None:
         return None if content is None else parse(content)
     except ValueError as err:
         raise CfsError(f"unable to read '{cfs.root / path}' ({err}): repair or remove that file") from err
+
+
+def _drop_former_guests(cfs: Cfs, drain: Drain) -> None:
+    from quorate.cfs.guest_records.identity import read_identity
+
+    for vmid in {*drain.guests, *drain.stopped, *drain.ignored}:
+        identity, known = read_identity(cfs, vmid), drain.identities.get(str(vmid))
+        if known and (identity is None or identity.guest != known):
+            del drain.identities[str(vmid)]
+            for vmids in (drain.guests, drain.stopped, drain.ignored):
+                vmids[:] = [each for each in vmids if each != vmid]

@@ -17,6 +17,7 @@ from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList, taken_back
 from quorate.ceph import node_changes as ceph
 from quorate.cfs.client import CfsError
+from quorate.cfs.guest_records import table as guest_records
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_nodes
 from quorate.cluster.api_reload import reload_api
@@ -378,6 +379,7 @@ def move_files(host: Host, old: str, new: str) -> None:
 
 def _change_references(host: Host, old: str, new: str) -> None:
     change_files(host, lambda path, text: node_references.rename(path, text, old, new))
+    guest_records.rename_node(host.cfs, old, new)
     if old.lower() == new.lower():
         return  # the old name still refers to this node
     for trace in node_references.find(read_files(host), old):

@@ -13,6 +13,7 @@ from quorate.doctor.checks.ha import is_configured
 from quorate.doctor.checks.table import QUICK, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.start.published import PublishedChecks
+from quorate.health.arrivals import Arrivals
 from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
 from quorate.health.findings import Finding, to_findings
 from quorate.health.local_facts import collect_facts
@@ -52,6 +53,7 @@ class Monitor:
     def __init__(self, host: Host) -> None:
         self._host, self._notifier = host, Notifier(host)
         self._starts, self._peers_due = StartChecks(host), 0.0
+        self._arrivals = Arrivals(host)
         own = (
             Check("the start checks", self._start_check_failures, interval=QUICK),
             Check("the node's facts", self._publish_facts, interval=QUICK),
@@ -173,8 +175,9 @@ class Monitor:
         snapshot = Snapshot(host)
         self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
         nodes = {host.node, *self._proxmox_nodes_to_assess(snapshot)}
+        unverified = self._arrivals.step(snapshot.state.guests, has_proxmox=bool(snapshot.proxmox))
         if owners := {vmid: each.node for vmid, each in snapshot.state.guests.items() if each.node in nodes}:
-            self._guests = assess(snapshot, owners)
+            self._guests = assess(snapshot, owners.keys() - unverified)
         self._guest_troubles = [
             *guest_troubles(self._guests, owners, snapshot.proxmox, is_quorate=host.cfs.quorate())
         ]

@@ -10,10 +10,10 @@ from functools import partial
 from typing import Final
 
 from quorate.cfs.client import file_lock_id
+from quorate.cfs.health_mutes import read_mutes
 from quorate.doctor.problems import Kind
 from quorate.health.changes import Announced, Changes, Holds
 from quorate.health.child import Child
-from quorate.health.mutes import read_mutes
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
 from quorate.notify.delivery import deliver

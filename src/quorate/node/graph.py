@@ -45,6 +45,8 @@ def draw(
     """Render and save a graph; return its path and content. ``sources`` must exist. Raises HistoryError."""
     file = written(settings, subject)
     start, end = span(timeframe, now)
+    start = max(start, subject.since)
+    end = max(end, start + 60)
     with raising(HistoryError, LibrrdError):
         content = librrd.graph(graph_arguments(file, sources, start, end, function))
     what = "\0".join([subject.kind.name, subject.name, timeframe, function, *sources])

@@ -42,6 +42,8 @@ class Subject(NamedTuple):
     kind: Kind
     name: str
     shown: str
+    since: int = 0
+    """Earlier values are those of a former guest."""
 
     def path(self, settings: Settings) -> Path:
         return settings.rrd_dir / self.kind.directory / self.name
@@ -66,7 +68,9 @@ def history(
     path = written(settings, subject)
     start, end = span(timeframe, now)
     with raising(HistoryError, LibrrdError):
-        return points(librrd.fetch(str(path), function, start, end, TIMEFRAMES[timeframe].step))
+        rows = librrd.fetch(str(path), function, start, end, TIMEFRAMES[timeframe].step)
+    hidden = max(0, (subject.since - rows.start) // rows.step)
+    return [{"time": each["time"]} if index < hidden else each for index, each in enumerate(points(rows))]
 
 
 def written(settings: Settings, subject: Subject) -> Path:

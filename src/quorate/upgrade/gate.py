@@ -8,11 +8,11 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from quorate.base.errors import ClusterError
+from quorate.cfs.health_mutes import read_mutes
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.plan import is_active
 from quorate.guests.replication.status import read_status
-from quorate.health.mutes import read_mutes
 from quorate.health.refresh import Refresh, refresh
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.cfs.health_mutes import parse_end
 from quorate.config.availability.durations import parse_duration
 from quorate.config.backup.repository import parse_address, serving_node
 from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.doctor.problems import Kind
-from quorate.health.mutes import parse_end
 from quorate.protection.answers import BackupFacts, ReplicaUse, backup_answer, restarts
 from quorate.protection.schedules import fits, schedule_for, unsustainable
 

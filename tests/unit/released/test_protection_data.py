@@ -13,6 +13,7 @@ from quorate.backup.archives.origin import cluster_id, read_origin
 from quorate.backup.jobs import read_jobs as read_backup_jobs
 from quorate.backup.status import read_status
 from quorate.base.settings import Settings
+from quorate.cfs.health_mutes import read_mutes
 from quorate.config import datacenter
 from quorate.config.maintenance.drain import drain_file, parse_drain
 from quorate.config.storage import parse_storages
@@ -21,7 +22,6 @@ from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.state import States
 from quorate.guests.qemu.write_tracking.saved_bitmaps import read_saved
 from quorate.guests.replication.container.origins import read_origins
-from quorate.health.mutes import read_mutes
 from quorate.node.host import Host
 from quorate.notify.results import read_result
 from quorate.storage.backends.restic.connection import read_secrets

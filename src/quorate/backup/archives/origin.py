@@ -1,14 +1,12 @@
 """Identifies an archive's owner. Names are ambiguous: other clusters and former guests use the same VMIDs.
 
-The cluster and each guest get a random ID at their first backup, which a comment in each archive's checksum
-file repeats. Functions raise CfsError, and BackupError for the directory.
+A comment in each archive's checksum file repeats the random IDs of the cluster and of the guest.
+Functions raise CfsError, and BackupError for the directory.
 """
 
 from __future__ import annotations
 
-import json
 import re
-import secrets
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
@@ -16,14 +14,19 @@ from quorate.backup.archives.directory import BackupDirectory, Listing
 from quorate.backup.archives.retention import Retention
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
-from quorate.config.backup.status import DIRECTORY, origin_path, parse_status, status_path
+from quorate.cfs.guest_records.identity import (
+    CLUSTER_FILE as CLUSTER_FILE,
+    Identity,
+    cluster_id as cluster_id,
+    ensure_identity,
+    read_cluster_id,
+    read_identity,
+)
 from quorate.storage.archive_names import CHECKSUM, ArchiveName
 
 VERSION: Final = 1
-CLUSTER_FILE: Final = f"{DIRECTORY}/cluster.id"
 MAX_CHECKSUM_FILE: Final = 4096
 
-_ID: Final = re.compile(r"[0-9a-f]{32}")
 _COMMENT: Final = re.compile(r"^# origin ([0-9a-f]{32})(?: ([0-9a-f]{32}))?\s*$", re.MULTILINE)
 
 
@@ -69,39 +72,14 @@ Store = BackupDirectory | _Repository
 """A place that keeps backups."""
 
 
-def cluster_id(cfs: Cfs) -> str:
-    """Return the cluster's ID, creating it if there is none."""
-    if found := _read_cluster_id(cfs):
-        return found
-    with cfs.lock("backup-origin"):
-        if not (found := _read_cluster_id(cfs)):
-            cfs.make_directory(DIRECTORY)
-            cfs.write(CLUSTER_FILE, f"{(found := secrets.token_hex(16))}\n".encode())
-    return found
-
-
 def origin_of(cfs: Cfs, vmid: int) -> Origin:
-    """Return a guest's origin, creating it if there is none. Hold the guest's lock."""
-    if (origin := read_origin(cfs, vmid)) is not None:
-        return origin
-    is_first = not cfs.exists(origin_path(vmid)) and cfs.exists(status_path(vmid))
-    last = (parse_status(cfs.read(status_path(vmid))).time or 0) if is_first else 0
-    origin = Origin(stamp=Stamp(cluster_id(cfs), secrets.token_hex(16)), adopts_until=last)
-    values = {"version": VERSION, **origin.stamp._asdict(), "adopts_until": last}
-    cfs.write(origin_path(vmid), json.dumps(values).encode() + b"\n")
-    return origin
+    """Return the origin for a guest's new backup. Hold the guest's lock."""
+    return _origin(ensure_identity(cfs, vmid, for_backup=True))
 
 
 def read_origin(cfs: Cfs, vmid: int) -> Origin | None:
     """Read a guest's origin. A damaged record counts as missing, so its archives are kept."""
-    try:
-        values = json.loads(cfs.read(origin_path(vmid)))
-        if values["version"] == VERSION and all(_ID.fullmatch(values[key]) for key in Stamp._fields):
-            stamp = Stamp(values["cluster"], values["guest"])
-            return Origin(stamp=stamp, adopts_until=int(values["adopts_until"]))
-    except (FileNotFoundError, ValueError, TypeError, KeyError, OverflowError):
-        pass
-    return None
+    return _origin(identity) if (identity := read_identity(cfs, vmid)) else None
 
 
 def parse_stamp(name: str, content: bytes) -> Stamp | None:
@@ -151,7 +129,7 @@ def histories(cfs: Cfs, directory: Store, listing: Listing) -> list[Listing]:
 
     Archives without a stamp count as the present guest's.
     """
-    cluster, groups = _read_cluster_id(cfs), dict[str, list[ArchiveName]]()
+    cluster, groups = read_cluster_id(cfs), dict[str, list[ArchiveName]]()
     stamps = read_stamps(directory, (archive.name for archive in listing.archives))
     origins = {vmid: read_origin(cfs, vmid) for vmid in {each.vmid for each in listing.archives} if vmid}
     for archive in listing.archives:
@@ -169,9 +147,5 @@ def _whose(origin: Origin, stamp: Stamp | None) -> str:
     return "of a former guest with this ID" if stamp.cluster == origin.stamp.cluster else "of another cluster"
 
 
-def _read_cluster_id(cfs: Cfs) -> str:
-    try:
-        text = cfs.read(CLUSTER_FILE).decode("ascii", "replace").strip()
-    except FileNotFoundError:
-        return ""
-    return text if _ID.fullmatch(text) else ""
+def _origin(identity: Identity) -> Origin:
+    return Origin(stamp=Stamp(identity.cluster, identity.guest), adopts_until=identity.adopts_until)

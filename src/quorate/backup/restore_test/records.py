@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.cfs.guest_records.backup_status import records_lock
 from quorate.config.backup.restore_test import (
     IN_PROGRESS,
     VERSION,
@@ -43,7 +44,7 @@ def read_result(cfs: Cfs, vmid: int, target: str | None = None) -> RestoreResult
 def write_result(cfs: Cfs, vmid: int, result: RestoreResult) -> None:
     if vmid in cfs.guests_fresh():  # the next guest with this VMID must not inherit it
         cfs.make_directory(DIRECTORY)
-        with cfs.lock(f"backup-status-{vmid}"):
+        with records_lock(cfs, vmid):
             path = result_path(vmid)
             cfs.write(path, with_result(cfs.read(path) if cfs.exists(path) else b"", result))
 

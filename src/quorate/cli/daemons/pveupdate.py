@@ -29,6 +29,7 @@ def update(host: Host) -> int:
         ("remove files of killed programs", _remove_temporary),
         ("remove graphs of what is gone", _remove_graphs),
         ("remove the logs of containers that are gone", _remove_container_logs),
+        ("update the guests' records", _sweep_guest_records),
         ("trim restic's caches", _trim_restic_caches),
         ("update the indexes of container templates", _update_templates),
     )
@@ -88,6 +89,13 @@ def _remove_container_logs(host: Host) -> None:
     if host.cfs.quorate():
         local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
         output_log.discard_others(host.settings, local)
+
+
+def _sweep_guest_records(host: Host) -> None:
+    from quorate.cfs.guest_records.identity import sweep
+
+    if host.cfs.quorate() and (removed := sweep(host.cfs, host.node)):
+        host.out.line(f"removed the records of {removed} guests that are gone")
 
 
 def _trim_restic_caches(host: Host) -> None:

@@ -32,6 +32,8 @@ class Drain:
     """Those that it has shut down."""
     ignored: list[int] = field(default_factory=list)
     """Those whose HA state it has changed from ``started`` to ``ignored``, and has yet to set again."""
+    identities: dict[str, str] = field(default_factory=dict, compare=False)
+    """Of those guests, by VMID. A guest that has another one by now is not part of the drain."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     @property

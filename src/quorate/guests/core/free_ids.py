@@ -14,6 +14,9 @@ from typing import Final
 
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
+from quorate.config.lines import decode
+from quorate.config.sections import SectionFile
+from quorate.node.host import Host
 
 RESERVED_SECONDS: Final = 120
 """The cluster file system expires a lock after this time."""
@@ -27,8 +30,8 @@ _NAME: Final = re.compile(rf"{_PREFIX}([1-9][0-9]{{2,8}})")
 
 
 def free_id(cfs: Cfs, lower: int, upper: int) -> int | None:
-    """Return the lowest unused VMID from ``lower`` to ``upper`` (exclusive), or None."""
-    used = cfs.guests()
+    """Return the lowest unused VMID from ``lower`` to ``upper`` (exclusive), or None. Skips `ids_in_jobs`."""
+    used = cfs.guests().keys() | ids_in_jobs(cfs).keys()
     return next((number for number in range(lower, upper) if number not in used), None)
 
 
@@ -38,7 +41,7 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
     Without quorum nothing can be reserved, and no guest can be created. Raises CfsError.
     """
     locks = cfs.root / "priv" / "lock"
-    used = cfs.guests()
+    used, named = cfs.guests(), ids_in_jobs(cfs)
     try:
         locks.mkdir(mode=0o700, parents=True, exist_ok=True)
         reserved = _reserved(cfs)
@@ -51,7 +54,7 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
     if len(reserved) >= MAX_RESERVED:
         return free_id(cfs, lower, upper)
     for number in range(lower, upper):
-        if number in used or number in reserved:
+        if number in used or number in reserved or number in named:
             continue
         try:
             (locks / f"{_PREFIX}{number}").mkdir(mode=0o700)
@@ -66,6 +69,45 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
         if number not in used:
             return number
     return None
+
+
+def ids_in_jobs(cfs: Cfs) -> dict[int, list[str]]:
+    """Return by VMID what the jobs that name it would do with a new guest. Raises CfsError."""
+    uses: dict[int, list[str]] = {}
+    if (jobs := _read(cfs, "jobs.cfg")) + (cron := _read(cfs, "vzdump.cron")):
+        from quorate.config.backup.cron import parse_cron_jobs  # both are slow to import
+        from quorate.config.backup.jobs import parse_jobs
+
+        for job in (parse_jobs(jobs) | parse_cron_jobs(cron)).values():
+            for verb, names in (("includes", job.selection.guests), ("excludes", job.selection.excluded)):
+                for name in filter(str.isdecimal, names):
+                    uses.setdefault(int(name), []).append(f"backup job '{job.id}' {verb} it")
+    for section in SectionFile(_read(cfs, "replication.cfg")):
+        if (name := section.name.partition("-")[0]).isdecimal():
+            uses.setdefault(int(name), []).append(f"replication job '{section.name}' copies it")
+    return uses
+
+
+def has_volumes(host: Host, vmid: int) -> bool:
+    """Return whether a disk with this VMID is on an active storage here, or was left by a failover."""
+    from quorate.storage.names import StorageError
+    from quorate.storage.storages import Storages
+
+    storages, contents = Storages(host), {"images", "rootdir"}
+    for name in storages.names():
+        with suppress(StorageError):
+            if not contents.isdisjoint(storages.storage(name).contents) and any(
+                each["content"] in contents for each in storages.volumes(name, vmid=vmid)
+            ):
+                return True
+    return any(host.cfs.root.glob(f"nodes/*/left-disks/{vmid}"))
+
+
+def _read(cfs: Cfs, path: str) -> str:
+    try:
+        return decode(cfs.read(path), errors="latin-1")
+    except FileNotFoundError:
+        return ""
 
 
 def _reserved(cfs: Cfs) -> set[int]:

@@ -10,9 +10,11 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from quorate.cfs.client import CfsError
+from quorate.cfs.guest_records.identity import begin_guest, end_guest
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.free_ids import ids_in_jobs
 from quorate.guests.core.volumes.in_use import may_be_in_use
 from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
@@ -52,7 +54,13 @@ def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
         if (why := taken(config.host, config.vmid)) is not None:
             raise GuestError(why)
         config.write(GuestFile(f"lock: {lock}\n"))
-    except (CfsError, GuestError) as err:
+        with ExitStack() as undo:
+            undo.callback(config.host.cfs.remove, path_of(config.host.node, config.kind, config.vmid))
+            begin_guest(config.host.cfs, config.vmid)
+            for use in ids_in_jobs(config.host.cfs).get(config.vmid, ()):
+                config.host.out.line(f"note: the ID {config.vmid} is already named by a job: {use}")
+            undo.pop_all()
+    except (CfsError, GuestError, OSError) as err:
         raise GuestError(f"unable to create {config.label} {config.vmid} - {err}") from err
 
 
@@ -65,6 +73,7 @@ def write_placeholder(config: ConfigStore, lock: str, volids: Iterable[str]) -> 
 
 def remove_config(config: ConfigStore) -> None:
     """Release the VMID."""
+    end_guest(config.host.cfs, config.vmid)
     config.host.cfs.remove(path_of(config.host.node, config.kind, config.vmid))
 
 

@@ -13,11 +13,6 @@ from quorate.config.backup import jobs as backup_jobs
 from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.replicas.jobs import jobs_of
-from quorate.guests.core.replicas.left_snapshots import forget_left
-from quorate.guests.core.replicas.marks import clear_marks
-from quorate.guests.core.replicas.recent_losses import forget_loss
-from quorate.guests.core.replicas.records import forget_replica
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
 
@@ -41,13 +36,7 @@ def purge(host: Host, vmid: int, label: str = "VM") -> None:
     """Remove the guest from all these configs. Its replicas stay. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
     unmanage(host, vmid)
-    for job in jobs_of(host.cfs, vmid):
-        forget_replica(host.cfs, vmid, job.target)
-        for node in (host.node, job.target):
-            forget_left(host.cfs, vmid, node)
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
-    clear_marks(host.cfs, vmid)
-    forget_loss(host.cfs, vmid)
     _change(host, backup_jobs.FILE, lambda file: _leave_backups(file, vmid))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -179,3 +180,14 @@ def test_colons_in_paths_end_nothing() -> None:
         word for word in graph.graph_arguments(Path("/a:b/c"), ["cpu"], 0, 1, "MAX") if word.startswith("DEF")
     )
     assert definition == "DEF:v0=/a\\:b/c:cpu:MAX"
+
+
+def test_usage_of_a_former_guest_is_left_out(api, settings, drawn, monkeypatch):
+    now = int(time.time())
+    monkeypatch.setattr(librrd, "fetch", lambda *_: Rows(now - 150, 60, ["cpu"], [[1.0], [2.0], [3.0]]))
+    (path := settings.mountpoint / "backup-status/100.origin").parent.mkdir()
+    path.write_text(json.dumps({"version": 1, "cluster": "a" * 32, "guest": "b" * 32, "created": now}))
+    points = api("GET", "/nodes/n1/qemu/100/rrddata", timeframe="hour")
+    assert [each.get("cpu") for each in points] == [None, None, 3.0]
+    api.raw("GET", "/nodes/n1/qemu/100/rrd", ds="cpu", timeframe="hour")
+    assert drawn[0][drawn[0].index("--start") + 1] == str(now)

@@ -10,6 +10,7 @@ from quorate.api.http.results import Image
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.status import AUDIT
 from quorate.cfs.client import Cfs, CfsError
+from quorate.cfs.guest_records.identity import read_identity
 from quorate.node.graph import draw, unknown_sources
 from quorate.node.history import (
     FUNCTIONS,
@@ -53,7 +54,8 @@ def _guest(kind: str, directory: str) -> Find:
         if guest is None or (guest.kind, guest.node) != (kind, node):
             text = f"Configuration file 'nodes/{node}/{directory}/{vmid}.conf' does not exist"
             raise ApiError(500, text)
-        return of_guest(int(vmid))
+        identity = read_identity(Cfs(ctx.settings), int(vmid))
+        return of_guest(int(vmid))._replace(since=identity.created if identity else 0)
 
     return find
 

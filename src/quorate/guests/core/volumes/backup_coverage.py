@@ -8,9 +8,9 @@ from dataclasses import replace
 
 from quorate.base.errors import raising
 from quorate.cfs.client import Cfs, CfsError
+from quorate.cfs.guest_records.backup_status import update_status
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.records.backup_status import update_status
 from quorate.guests.core.replicas.entries import entries
 
 

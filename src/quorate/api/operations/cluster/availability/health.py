@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.cfs.client import Cfs
+from quorate.cfs.health_mutes import MAX_DAYS, changing_mutes, parse_end, read_mutes
 from quorate.cfs.log import record
 from quorate.doctor.problems import Kind
 from quorate.health.findings import finding_key
-from quorate.health.mutes import MAX_DAYS, changing_mutes, parse_end, read_mutes
 from quorate.health.reports import request_refresh
 from quorate.health.verdict import read_verdict
 from quorate.schema import (

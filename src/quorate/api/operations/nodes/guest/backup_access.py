@@ -10,9 +10,11 @@ from typing import Any, Final
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.archives.directory import BackupDirectory
-from quorate.backup.archives.origin import Store
+from quorate.backup.archives.origin import Stamp, Store, read_stamps
+from quorate.backup.errors import BackupError
 from quorate.backup.restic.store import RepositoryStore, StoredBackup
 from quorate.backup.status import read_status
+from quorate.cfs.guest_records.identity import after_restore
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, All, ApiError, Context
 from quorate.schema.permissions import ROOT
@@ -75,6 +77,15 @@ def store_of(host: Host, volume: str, backup: Path | StoredBackup) -> Store:
     if isinstance(backup, Path):
         return BackupDirectory(backup.parent, _storage_of(host, volume, backup))
     return RepositoryStore(backup.repository)
+
+
+def restore_identity(host: Host, vmid: int, backup: Path | StoredBackup | None, *, is_new: bool) -> None:
+    """Call after a restore. A replaced guest keeps its identity, and a destroyed one gets it back."""
+    stamp = None
+    if is_new and backup is not None and (name := parse_backup_name(backup.name)) and name.vmid == vmid:
+        with suppress(BackupError):  # its earlier backups are then kept as a former guest's
+            stamp = read_stamps(store_of(host, "", backup), [backup.name])[backup.name]
+    after_restore(host.cfs, vmid, *(stamp or Stamp()))
 
 
 def require(ctx: Context, path: str, *privileges: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.api.operations.nodes.guest.common import GuestApi, add_to_pool, bandwidth_limit, require_pool
+from quorate.api.operations.nodes.guest.creation import require_unclaimed
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.cloning import CloneRequest
 from quorate.guests.core.config.store import taken
@@ -42,6 +43,7 @@ def clone_handler(api: GuestApi, authorize: Callable[[Context, str, KeyValues, s
             raise GuestError(f"no such cluster node '{target}'")
         if (why := taken(host, int(newid))) is not None:
             raise GuestError(f"unable to create {guest.config.label} {newid} - {why}")
+        require_unclaimed(ctx, int(newid))
         authorize(ctx, vmid, section_to_clone(guest.config.read(), snapname), storage)
         request = CloneRequest(
             name=name or hostname,

@@ -10,24 +10,21 @@ from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
 from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.guest.backup_owners import record_destroy, record_release
+from quorate.api.operations.nodes.guest.backup_owners import pools_of, record_release
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
-from quorate.backup.restore_test.records import screenshot_path
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
-from quorate.config.backup.restore_test import result_path
-from quorate.config.backup.status import origin_path, status_path
+from quorate.cfs.guest_records.identity import end_guest
 from quorate.config.guest import is_true
 from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.free_ids import has_volumes, ids_in_jobs
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.ha_requests import add_to_ha
 from quorate.guests.core.managed import find_managed
 from quorate.guests.workflows import actions
 from quorate.guests.workflows.destroy import destroy_guest
-from quorate.health.mutes import forget_subject
 from quorate.node.host import Host
-from quorate.protection.objectives import objective_path
 from quorate.schema import VERIFICATION_FAILED, ApiError, Context, Named
 from quorate.schema.permissions import Rights, Values
 
@@ -74,6 +71,7 @@ class NewGuest:
         if errors:
             raise ApiError(400, VERIFICATION_FAILED, errors)
         require_extras(self.ctx, vmid, pool=self.pool, start=self.start, ha_managed=self.ha_managed)
+        require_unclaimed(self.ctx, int(vmid))
 
     def after_create(self, host: Host, vmid: int, steps: Iterable[Callable[[Host, int], None]] = ()) -> None:
         """``steps`` run once the guest is in its pool, so that the caller has access even if one fails."""
@@ -105,6 +103,19 @@ def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha
         require_pool(ctx, pool)
     if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
         require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
+
+
+def require_unclaimed(ctx: Context, vmid: int) -> None:
+    """Keep a caller who creates guests through a pool from taking over a job or a volume. Raises ApiError."""
+    host = Host(settings=ctx.settings, node=ctx.node)
+    if Caller.of(ctx).may(f"/vms/{vmid}", "VM.Allocate") or vmid in host.cfs.guests_fresh():
+        return
+    if claim := "job" if vmid in ids_in_jobs(host.cfs) else "volume" if has_volumes(host, vmid) else "":
+        raise ApiError(
+            403,
+            f"Permission check failed (/vms/{vmid}, VM.Allocate): a {claim} still names the ID {vmid}."
+            f" Choose another ID, or ask an administrator to release it",
+        )
 
 
 def destroy_in_task(
@@ -143,14 +154,8 @@ def destroy_in_task(
 
 
 def forget_guest(ctx: Context, vmid: str) -> None:
-    """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, backup status."""
-    record_destroy(ctx, int(vmid))
-    cfs = Cfs(ctx.settings)
-    records = (status_path, origin_path, result_path, objective_path)
-    for path in filter(cfs.exists, (path_of(int(vmid)) for path_of in records)):
-        cfs.remove(path)
-    screenshot_path(ctx.settings, int(vmid)).unlink(missing_ok=True)
-    forget_subject(cfs, f"guest/{vmid}")
+    """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, records."""
+    end_guest(Cfs(ctx.settings), int(vmid), pools_of(ctx, int(vmid)))
     config = directory_of(ctx.settings).users
     if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
         with change_users(ctx.settings) as (config, _):

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.backup_access import resolve_archive, restore_identity
 from quorate.api.operations.nodes.guest.backup_owners import record_restore
 from quorate.api.operations.nodes.guest.config_rights import refused_differences, require_differences
 from quorate.api.operations.nodes.lxc.common import checked_host, run_task
@@ -62,6 +62,7 @@ def start_restore(
             for fd in inherited:
                 os.dup2(fd, 0)
             restore_container(host, number, path, request, authority)
+            restore_identity(host, number, path, is_new=conflict is None)
             if conflict is None:
                 record_restore(ctx, number, archive)
             then(host, number)

@@ -1,0 +1,36 @@
+"""Verifies the identity of each guest that arrives on this node, before its records are believed."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+
+from quorate.cfs.client import CfsError, Guest
+from quorate.cfs.guest_records.identity import verify_guest
+from quorate.node.host import Host
+
+_log = logging.getLogger(__name__)
+
+
+class Arrivals:
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._verified: dict[int, Guest] = {}
+        """With the version of each config."""
+
+    def step(self, guests: Mapping[int, Guest], *, has_proxmox: bool) -> set[int]:
+        """Return the guests that have arrived but could not be verified, as without quorum."""
+        host = self._host
+        local = {vmid: guest for vmid, guest in guests.items() if guest.node == host.node}
+        self._verified = {vmid: guest for vmid, guest in self._verified.items() if vmid in local}
+        now = int(host.clock.now())
+        for vmid, guest in local.items():
+            if (known := self._verified.get(vmid)) != guest:
+                with suppress(CfsError, OSError):
+                    if verify_guest(
+                        host.cfs, vmid, guest, now, is_same=known is not None, by_macs=has_proxmox
+                    ):
+                        _log.info("guest %d was recreated elsewhere: forgot the former one's records", vmid)
+                    self._verified[vmid] = guest
+        return local.keys() - self._verified.keys()
