@@ -36,7 +36,7 @@ def write_drain(cfs: Cfs, node: str, drain: Drain | None) -> None:
         from quorate.cfs.guest_records.identity import ensure_identity  # a start does not need it
 
         for vmid in {*drain.guests, *drain.stopped, *drain.ignored}:
-            if str(vmid) not in drain.identities:
+            if drain.is_closed and str(vmid) not in drain.identities:
                 drain.identities[str(vmid)] = ensure_identity(cfs, vmid).guest
         cfs.write(drain_file(node), dump_object(drain))
 

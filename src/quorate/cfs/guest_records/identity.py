@@ -131,7 +131,7 @@ def verify_guest(
 
 def sweep(cfs: Cfs, node: str) -> int:
     """Give the node's guests identities, and forget guests that no longer exist; return their number."""
-    guests = cfs.guests_fresh()
+    guests = cfs.guests()
     for vmid in (vmid for vmid, guest in guests.items() if guest.node == node):
         ensure_identity(cfs, vmid)
     for vmid in (gone := table.recorded_ids(cfs) - guests.keys()):

@@ -101,7 +101,13 @@ def test_audit_accepts_an_ordinary_vm():
 @pytest.fixture
 def doctor(tenants, monkeypatch):
     monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0))
-    need_a_node = ("backups", "unused volumes", "shared settings", "the VMs' requirements")
+    need_a_node = (
+        "backups",
+        "the backup archives",
+        "unused volumes",
+        "shared settings",
+        "the VMs' requirements",
+    )
     monkeypatch.setattr(
         examination,
         "CHECKS",
