@@ -173,7 +173,7 @@ def _fault(rng, world):
     node = rng.choice([*NODES, *[seen.node for seen in guests if seen.requested] * 3])
     steps = _node_faults(node)
     steps += [Step("restart", (node, rng.choice(SERVICES)))] * 2
-    if not world.maintenance:
+    if not world.maintenance and node != world.drained:
         steps.append(Step("maintenance", (node, "enable")))
     if not (world.maintenance or world.drained or world.full):
         steps += [Step("drain", (node,)), Step("update", (node,))]

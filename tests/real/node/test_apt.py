@@ -99,6 +99,7 @@ def test_kept_back_packages_count_as_security_updates_only_from_such_a_suite(api
         status.write(stanza("kernel", "1", Status="hold ok installed"))
         status.write(stanza("ssl", "1", Status="install ok installed"))
     api("POST", f"{APT}/update")
+    api.settings.at("/etc/apt/apt.conf.d/99own").write_text("quiet 2;\n")
     assert [each.evidence for each in check_security_updates(host)] == ["n1: APT keeps back kernel, ssl"]
     assert Installer(host).changes().kept_back == ["corosync", "kernel", "ssl"]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -35,6 +35,7 @@ class HaFacts:
     timing_problem: str | None = None
     resets: Mapping[str, Reset] = field(default_factory=dict)
     failing_moves: Sequence[FailingMove] = ()
+    drained: Container[str] = ()
 
     @property
     def manager(self) -> ManagerStatus:
@@ -244,7 +245,12 @@ def _disarmed(facts: HaFacts) -> Iterator[Trouble]:
 def _maintenance(facts: HaFacts) -> Iterator[Trouble]:
     for node, request in sorted(facts.manager.node_request.items()):
         if request.get("maintenance") and facts.view.members.get(node):
-            command = f"ha-manager crm-command node-maintenance disable {node}  # once the work is done"
+            end = (
+                "pvecm node undrain"
+                if node in facts.drained
+                else "ha-manager crm-command node-maintenance disable"
+            )
+            command = f"{end} {node}  # once the work is done"
             yield Trouble(
                 Kind.HA_MAINTENANCE, f"{node} is online, but still in maintenance", (command,), f"node/{node}"
             )

@@ -10,7 +10,12 @@ from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.qemu.run.runtime import outdated_machines
 from quorate.ha.preview import list_names
 from quorate.node.apt import dpkg
-from quorate.node.apt.parsers import parse_kept_back, parse_security_candidates, parse_security_updates
+from quorate.node.apt.parsers import (
+    PLAIN_OUTPUT,
+    parse_kept_back,
+    parse_security_candidates,
+    parse_security_updates,
+)
 from quorate.node.boot import reboot_reason
 from quorate.node.host import Host
 
@@ -25,7 +30,7 @@ def check_security_updates(host: Host) -> list[Trouble]:
     """Report what the package lists had at their last refresh. Raises CommandError."""
     if not any(host.settings.at("/var/lib/apt/lists").glob("*security*_Packages*")):
         return []  # APT needs a second or two
-    argv = ["apt-get", "--simulate", "--fix-broken", "dist-upgrade"]
+    argv = ["apt-get", *PLAIN_OUTPUT, "--simulate", "--fix-broken", "dist-upgrade"]
     simulation = host.run(argv, timeout=APT_SECONDS).stdout
     names, commands = parse_security_updates(simulation), ["pvecm upgrade plan"]
     parts = [list_names(names)] if names else []
