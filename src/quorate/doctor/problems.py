@@ -555,8 +555,8 @@ class Kind(Enum):
     )
     REPLICA_MISSING = (
         _WARNING,
-        "a volume of a replica is missing",
-        "It was deleted, or its storage is unavailable. After a failover, the guest would lack it.",
+        "a volume of a replica is missing or altered",
+        "It was deleted or changed, or its storage is unavailable. A failover may lose its data.",
     )
     REPLICA_HELD = (
         _WARNING,

@@ -124,7 +124,9 @@ class Failovers:
         if replica is None:
             return answers.unknown(f"HA would move it on to {target}, which has no replica")
         if snapshot.facts.get(target, NodeFacts()).missing_replicas.get(str(vmid), 0) > replica.time:
-            return _cannot_start(target, "a volume of its replica was not found")
+            if target in snapshot.without_check:
+                return _cannot_start(target, "a volume of its replica was not found")
+            doubts = [*doubts, "a volume of its replica was changed or removed since the last run"]
         return answers.restarts(target, seconds, replica, doubts)
 
     def _node(self, node: str) -> tuple[dict[str, GuestForecast], int]:

@@ -20,6 +20,7 @@ from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
 from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
+from quorate.storage.replicas.alterations import find_alteration
 from quorate.storage.storages import Storages
 from quorate.storage.traits import traits_of
 
@@ -70,8 +71,8 @@ def check_replicas(host: Host) -> list[Trouble]:
     return [
         Trouble(
             Kind.REPLICA_MISSING,
-            f"job {job.id}: '{min(missing)}' was not found on {host.node}{absent[min(missing)]}",
-            ("pvesm status", f"{guest.node}# pvesr schedule-now {job.id}  # if it was deleted"),
+            f"job {job.id}: '{min(missing)}' {absent[min(missing)]}",
+            ("pvesm status", f"{guest.node}# pvesr schedule-now {job.id}  # if it was deleted or changed"),
             f"guest/{job.guest}",
         )
         for job in jobs
@@ -81,7 +82,7 @@ def check_replicas(host: Host) -> list[Trouble]:
 
 
 def _absent(host: Host, volids: Iterable[str]) -> dict[str, str]:
-    """Return the volumes not found, each with its storage's error as a suffix. Activates nothing."""
+    """Return the missing or altered volumes, each with what happened to it. Activates nothing."""
     storages, absent, errors = Storages(host), {}, dict[str, str]()
     listings: dict[str, set[str]] = {}
     for volid in volids:
@@ -96,7 +97,9 @@ def _absent(host: Host, volids: Iterable[str]) -> dict[str, str]:
                     listings[storage], errors[storage] = _list_names(driver)
                 exists = _own_name(volid) in listings[storage]
             if not exists:
-                absent[volid] = errors.get(storage, "")
+                absent[volid] = f"was not found on {host.node}{errors.get(storage, '')}"
+            elif find_alteration(driver, driver.parse_name(name)):
+                absent[volid] = f"was changed by another program on {host.node}"
     return absent
 
 

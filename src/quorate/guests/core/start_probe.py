@@ -21,6 +21,7 @@ from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
 from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.replicas.alterations import check_not_truncated
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
 
@@ -60,7 +61,8 @@ class Probe:
         """Raise what `storage` does, or VolumeMissingError."""
         storage, name = parse_volume_id(volid)
         driver = self.storage(storage, writable=writable)
-        driver.check_exists(driver.parse_name(name))
+        driver.check_exists(volume := driver.parse_name(name))
+        check_not_truncated(driver, volume)
 
     def port(self, port: Port, options: Mapping[str, str]) -> None:
         """Raise if the VLAN or the firewall rules of a NIC with these options could not be set up."""
@@ -92,6 +94,7 @@ class Survey(Probe):
         storage, name = parse_volume_id(volid)
         driver = self.storage(storage, writable=writable)
         volume = driver.parse_name(name)
+        check_not_truncated(driver, volume)
         location = driver.location(volume) if isinstance(driver, DirectoryDriver) else None
         if isinstance(location, File | Directory):
             with suppress(OSError):  # `check_exists` explains it

@@ -17,6 +17,7 @@ from quorate.storage.replicas import clusters
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Range, Ranges
 from quorate.storage.replicas.files import LOCK_TIMEOUT, LocalDirectory
 from quorate.storage.replicas.paths import durable_directory, runtime_directory
+from quorate.storage.replicas.record import file_stamp
 from quorate.storage.replicas.store import Store
 from quorate.storage.traits import kinds_with
 from quorate.storage.transfer.flushing import confirm_flushed
@@ -80,7 +81,7 @@ class LocalVolumes:
             stat = location.path.stat()
         except OSError as err:
             raise StorageError(f"unable to examine volume '{volid}': {err.strerror}") from err
-        return f"{stat.st_ino}:{stat.st_size}:{stat.st_ctime_ns}"
+        return file_stamp(stat)
 
     @contextmanager
     def open(self, volid: str, *, writable: bool) -> Iterator[NbdImage]:
