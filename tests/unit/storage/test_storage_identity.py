@@ -1,6 +1,7 @@
 """A storage that is empty or replaced is refused until it is accepted; listings survive foreign files."""
 
 import json
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -282,3 +283,23 @@ def test_marker_of_another_owner_does_not_make_a_share_read_only(tmp_path, refus
     responding = statuses(local_storages(storages, "n1"), {"/data"}, tmp_path, ask)
     (status,), _ = verified(node.host.settings, "n1", storages, responding, ask)
     assert bool(status.read_only) == ("mktemp" in refused)
+
+
+@pytest.mark.parametrize(("granted", "writable"), [(os.R_OK, True), (0, False)])
+def test_image_that_the_server_denies_is_not_usable(tmp_path, monkeypatch, granted, writable):
+    driver = Node(tmp_path, "nfs").driver
+    monkeypatch.setattr(os, "access", lambda _, mode: not mode & ~granted)
+    with pytest.raises(StorageError, match="no_root_squash"):
+        driver.check_access(driver.parse_name(DISK), writable=writable)
+    if granted:
+        driver.check_access(driver.parse_name(DISK), writable=False)
+
+
+def test_squashed_export_names_the_export_option(tmp_path, monkeypatch):
+    def deny(path, *_, **__):
+        raise PermissionError(13, "Permission denied", str(path))
+
+    node = Node(tmp_path, "nfs", KINDS["nfs"][0] + "\n content iso")
+    monkeypatch.setattr(Path, "mkdir", deny)
+    with pytest.raises(StorageError, match="no_root_squash"):
+        node.driver.activate()

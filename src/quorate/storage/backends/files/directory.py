@@ -5,9 +5,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
 
 from quorate.config.storage import Storage
@@ -15,6 +17,7 @@ from quorate.node.host import Host
 from quorate.storage.backends.files import shares, unmounting, write_probe
 from quorate.storage.backends.files.volume_files import DirectoryStorage
 from quorate.storage.driver import Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.identity.beacons import Beacons
 from quorate.storage.identity.records import WrongStorageError
 from quorate.storage.location import Directory, File, Location
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName, base_of, parse_name
@@ -73,6 +76,25 @@ class DirectoryDriver(Driver):
     def check_writable(self) -> None:
         if write_probe.holds_disks(self.storage):
             write_probe.check_writable(self.name, self.storage, self.host.node, self.files.place("images"))
+
+    def check_access(self, volume: VolumeName, *, writable: bool) -> None:
+        """Raise StorageError if an existing volume could not be opened, or is on a copy of the storage.
+
+        For predictions: opening it would recall the NFS delegation or SMB lease of the node that uses it.
+        """
+        location, writes = self.location(volume), writable and not volume.is_base
+        if isinstance(location, File) and not os.access(location.path, os.R_OK | os.W_OK * writes):
+            raise StorageError(
+                f"volume '{self.volid(volume)}' is not {'writable' if writes else 'readable'} on node"
+                f" '{self.host.node}': check the owner, mode and attributes of '{location.path}'"
+                + write_probe.squash_advice(self.storage)
+            )
+        if writes and self.storage.shared and volume.owner is not None:
+            self._beacons.check(volume.owner)
+
+    @cached_property
+    def _beacons(self) -> Beacons:
+        return Beacons(self.name, self.storage, self.host)
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         return self.files.volumes(vmid)

@@ -654,6 +654,8 @@ class DirectoryStorage:
             if err.errno == errno.ESTALE and self.storage.kind in shares.PORTS:
                 text += f": if this persists, {share_identity.unmount_advice(str(self.root))}"
                 raise _StaleMountError(text) from err
+            if err.errno == errno.EACCES:
+                text += write_probe.squash_advice(self.storage)
             raise StorageError(text) from err
 
 

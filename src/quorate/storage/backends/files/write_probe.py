@@ -79,6 +79,13 @@ def provider(storage: Storage) -> str:
     return f"directory '{storage.options['path']}'"
 
 
+def squash_advice(storage: Storage) -> str:
+    """Return a sentence to append to an error about denied access; empty except for NFS."""
+    return (
+        f". Check that {provider(storage)} exports it with 'no_root_squash'" if storage.kind == "nfs" else ""
+    )
+
+
 def _probe(directory: Path) -> None:
     probe = directory / f"{PREFIX}{os.urandom(8).hex()}"
     probe.mkdir()
