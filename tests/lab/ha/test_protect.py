@@ -108,11 +108,12 @@ def test_answer_follows_the_start_check_of_the_target(nodes):
         assert re.match(r"error: HA would choose n3, where it cannot start: .*u\.yml", answer())
         sh(n3, f"install -D /dev/null {snippet}; mount -o remount,bind,ro /mnt/shared")
         assert re.match(r"(?i)error: .*read-only", answer())
+        sh(n3, "systemctl restart pvestatd")  # a bind mount's flags do not reach its mount namespace
         wait_findings(n1, "STORAGE_READ_ONLY storage/n3/shared")
-        sh(n3, "mount -o remount,bind,rw /mnt/shared")
+        sh(n3, "mount -o remount,bind,rw /mnt/shared; systemctl restart pvestatd")
         assert re.match(r"ok: restarts on n3.*without the pending changes: MAX", answer())
     finally:
-        sh(n3, "mount -o remount,bind,rw /mnt/shared")
+        sh(n3, "mount -o remount,bind,rw /mnt/shared; systemctl restart pvestatd")
         sh(n1, "cp /root/101.conf /etc/pve/qemu-server; pvecm health --refresh || true")
 
 
