@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 from collections.abc import Collection, Mapping, Set
@@ -22,6 +23,8 @@ from quorate.guests.start.published import PURPOSES, Checked, Head, config_diges
 from quorate.health.child import Child
 from quorate.ipc.shared import Changes
 from quorate.node.host import Host
+
+_log = logging.getLogger(__name__)
 
 INTERVAL: Final = 120.0
 """Seconds between two checks of all guests."""
@@ -126,6 +129,8 @@ class StartChecks:
     def _collect(self, run: _Run, now: float) -> bool:
         if (outcome := run.child.poll(now)) is None:
             return False
+        if outcome.failure and outcome.failure != self.failure:
+            _log.info("the start checks have no result: %s", outcome.failure)
         self._run, self.failure = None, outcome.failure
         self._finished.append(run)
         results, cpu = outcome.value or ({}, 0.0)
@@ -139,6 +144,8 @@ class StartChecks:
         if run.sweep is not None or now >= self._retry_due:
             share = min(1.0, failed / len(run.vmids))
             self._retry_due = now + max(RETRY_INTERVAL, 2 * cpu * share / CPU_SHARE)
+        if any(result.state == "unknown" for each in results.values() for result in each.results.values()):
+            self._retry_due = min(self._retry_due, now + INTERVAL)  # a run with timeouts can cost much more
         self._store(now, run.sweep, cpu)
         if outcome.failure:
             self._sweep_due = min(self._sweep_due, now + RETRY_INTERVAL)
@@ -159,7 +166,7 @@ def _check(host: Host, vmids: Collection[int]) -> tuple[dict[int, Checked], floa
         name: f"storage '{name}' is inactive on {host.node}: {cause}"
         for name, cause in _inactive(host).items()
     }
-    return dict(Predictor(host, outages).check_all(vmids, PURPOSES)), sum(os.times()[:4])
+    return dict(Predictor(host, outages, renews_beacons=True).check_all(vmids, PURPOSES)), sum(os.times()[:4])
 
 
 def _passed(checked: Checked) -> bool:

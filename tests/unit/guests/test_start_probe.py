@@ -13,7 +13,7 @@ from quorate.guests.qemu.run.input_files import input_files
 from quorate.node.host import Host
 from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.location import BlockDevice
-from quorate.storage.names import VolumeMissingError
+from quorate.storage.names import StorageError, VolumeMissingError
 
 VOLUMES = [f"local:{vmid}/vm-{vmid}-disk-0.raw" for vmid in range(100, 110)]
 
@@ -32,6 +32,16 @@ def test_hanging_storage_is_queried_once(survey, monkeypatch):
             survey.volume(volid)
     end.set()
     assert len(calls) <= 1
+
+
+def test_image_must_be_accessible(survey, tmp_path, monkeypatch):
+    image = tmp_path / "var/lib/vz/images/100/vm-100-disk-0.raw"
+    image.parent.mkdir(parents=True)
+    image.touch()
+    monkeypatch.setattr(DirectoryDriver, "check_serving", lambda _: None)
+    monkeypatch.setattr("os.access", lambda *_: False)
+    with pytest.raises(StorageError, match=r"disk-0\.raw' is not writable"):
+        survey.volume(VOLUMES[0], writable=True)
 
 
 def test_block_storage_is_listed_once_and_no_volume_is_activated(survey, monkeypatch):

@@ -138,3 +138,10 @@ def test_states_of_10000_blocked_guests_fit_whatever_the_reasons(node):
         node, Head(node.now, 60), dict(enumerate(Checked(config_digest(CONFIG), each) for each in results))
     )
     assert {node.state(vmid) for vmid in (0, 5001, 9999)} == {"blocked"}
+
+
+def test_one_expensive_run_does_not_delay_the_next(node):
+    node.result, node.cpu = StartResult(unknown="timeout"), 10.0
+    assert node.run(122) == "unknown"
+    node.result = StartResult()
+    assert node.run(122) == "ok"

@@ -76,12 +76,14 @@ class Survey(Probe):
 
     predicts = True
 
-    def __init__(self, host: Host, outages: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, host: Host, outages: Mapping[str, str] | None = None, *, renews_beacons: bool = False
+    ) -> None:
         """``outages``: by name, why a storage is known to be unusable. Raises StorageError."""
         super().__init__(host := replace(host, out=_Silent()))
         self._configured = self.storages
         self.storages = Storages(host, self._configured.definitions())
-        self._outages = dict(outages or {})
+        self._outages, self._renews_beacons = dict(outages or {}), renews_beacons
 
     def storage(self, name: str, *, writable: bool = False) -> Driver:
         driver = self.once(("driver", name), partial(self._configured.driver, name))
@@ -96,9 +98,10 @@ class Survey(Probe):
         volume = driver.parse_name(name)
         check_not_truncated(driver, volume)
         location = driver.location(volume) if isinstance(driver, DirectoryDriver) else None
-        if isinstance(location, File | Directory):
+        if isinstance(driver, DirectoryDriver) and isinstance(location, File | Directory):
             with suppress(OSError):  # `check_exists` explains it
                 location.path.stat()
+                driver.check_access(volume, writable=writable, renew_beacon=self._renews_beacons)
                 if volume.base is not None and volume.format == "qcow2":
                     self.volume(f"{storage}:{volume.base}")
                 return

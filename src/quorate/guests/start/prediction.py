@@ -34,9 +34,11 @@ _TYPES: Final = {"qemu": vm.predict, "lxc": container.predict}
 class Predictor:
     """Queries each storage and tool once, so use a new one for each batch. Raises CfsError, StorageError."""
 
-    def __init__(self, host: Host, outages: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self, host: Host, outages: Mapping[str, str] | None = None, *, renews_beacons: bool = False
+    ) -> None:
         """``outages``: by name, why a storage is known to be unusable."""
-        self._host, self._survey, self._stalls = host, Survey(host, outages), 0
+        self._host, self._survey, self._stalls = host, Survey(host, outages, renews_beacons=renews_beacons), 0
 
     def check_all(self, vmids: Iterable[int], purposes: Iterable[Purpose]) -> Iterator[tuple[int, Checked]]:
         """Yield the results for the guests' stored configs. A guest without one is skipped."""

@@ -35,12 +35,12 @@ class Beacons:
         self._root, self._key = host.settings.at(str(storage.options["path"])), f"kv/storage-beacon-{name}"
         self._is_copy: dict[str, bool] = {}
 
-    def check(self, vmid: int) -> None:
+    def check(self, vmid: int, *, renew: bool = True) -> None:
         """Renew the beacon on the guest's node. Elsewhere, raise StorageError if it is missing."""
         if (guest := self._guests.get(vmid)) is None:
             return
         if (node := guest.node) not in self._is_copy:
-            if node == self._host.node:
+            if renew and node == self._host.node:
                 self._renew()
             # The second try covers a beacon that was replaced during the first
             self._is_copy[node] = node != self._host.node and self._lacks(node) and self._lacks(node)

@@ -77,7 +77,7 @@ class DirectoryDriver(Driver):
         if write_probe.holds_disks(self.storage):
             write_probe.check_writable(self.name, self.storage, self.host.node, self.files.place("images"))
 
-    def check_access(self, volume: VolumeName, *, writable: bool) -> None:
+    def check_access(self, volume: VolumeName, *, writable: bool, renew_beacon: bool = False) -> None:
         """Raise StorageError if an existing volume could not be opened, or is on a copy of the storage.
 
         For predictions: opening it would recall the NFS delegation or SMB lease of the node that uses it.
@@ -90,7 +90,7 @@ class DirectoryDriver(Driver):
                 + write_probe.squash_advice(self.storage)
             )
         if writes and self.storage.shared and volume.owner is not None:
-            self._beacons.check(volume.owner)
+            self._beacons.check(volume.owner, renew=renew_beacon)
 
     @cached_property
     def _beacons(self) -> Beacons:
