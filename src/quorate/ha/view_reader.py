@@ -28,6 +28,7 @@ from quorate.config.availability.ha_state import (
     parse_manager_status,
 )
 from quorate.config.lines import decode
+from quorate.config.maintenance.drain import drain_file, parse_drain
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.fencing import powered_off, read_trust
 from quorate.node.host import Host
@@ -76,6 +77,8 @@ class ViewReader:
             owners=self._owners(),
             config=self._config(),
             commands=command_lines(decode(self._content(COMMANDS_FILE))),
+            # After the commands: an undrain opens its node before it queues the moves
+            drained=frozenset(filter(self._is_drained, members)),
             versions=versions,
             proxmox=self._proxmox(versions, agents).intersection(members),
             powered_off=confirmed_off,
@@ -91,6 +94,12 @@ class ViewReader:
             if content and (status := self._parsed(path, content, parse_agent_status)) is not None:
                 agents[node] = status
         return agents
+
+    def _is_drained(self, node: str) -> bool:
+        """A damaged record must not prevent a recovery."""
+        content = self._content(path := drain_file(node))
+        drain = self._parsed(path, content, parse_drain) if content else None
+        return drain is not None and drain.is_closed
 
     def _manager(self) -> ManagerStatus | None:
         return self._parsed(MANAGER_FILE, self._content(MANAGER_FILE) or b"{}", parse_manager_status)

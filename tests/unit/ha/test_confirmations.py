@@ -106,3 +106,19 @@ def test_loss_of_quorum_counts_before_pmxcfs_has_noticed_it(world, monkeypatch, 
     world.partition = Partition(frozenset({1}), quorate)
     assert world.cfs.quorate()
     assert ViewReader(world.host).read().quorate == quorate
+
+
+@pytest.mark.parametrize(
+    ("record", "is_drained"),
+    [
+        (b'{"version":1,"phase":"drained"}', True),
+        (b'{"version":1,"phase":"returning"}', False),
+        (b"{", False),
+        (None, False),
+    ],
+)
+def test_view_has_the_nodes_that_a_drain_has_closed(world, monkeypatch, record, is_drained):
+    monkeypatch.setattr(type(world.cfs), "read_fresh", {f"nodes/{world.host.node}/drain.json": record}.get)
+    for reader in ("_owners", "_versions"):
+        monkeypatch.setattr(ViewReader, reader, lambda _: {})
+    assert ViewReader(world.host).read().drained == ({world.host.node} if is_drained else set())

@@ -350,3 +350,9 @@ def test_what_if_names_the_survivors_that_a_slow_corosync_resets(tmp_path, monke
 def test_stall_must_fit_the_watchdog(stall, timeout, advice):
     problem = check_stall(stall, timeout)
     assert advice in problem if advice else problem is None
+
+
+def test_drained_node_takes_no_guests_even_without_maintenance():
+    cluster = Cluster()
+    cluster.view = replace(cluster.view, drained=frozenset({"n3"}))
+    assert set(cluster.fates("n1").values()) == {("restarted", "n2", None)}

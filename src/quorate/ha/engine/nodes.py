@@ -164,6 +164,8 @@ class Nodes:
             return agent.unavailable
         if agent.mode == "maintenance" or self._status.wants_maintenance(node):
             return "it is in maintenance"
+        if node in self._view.drained:
+            return "it is drained"
         if agent.state == "lost_agent_lock":
             return "its LRM has lost its lock"
         if newest_report - self._reports[node][1] > SILENCE_LIMIT:

@@ -63,6 +63,8 @@ class ClusterView:
     trust: QuorumTrust = field(default_factory=QuorumTrust)
     powered_off: frozenset[str] = frozenset()
     """Nodes that a fence agent or the administrator confirmed to be off, and that have not returned."""
+    drained: frozenset[str] = frozenset()
+    """Nodes that a drain has closed. It sets no maintenance while HA is unused or disarmed."""
     stale: bool = False
     """The members and owners could not be refreshed. Only simulated: a real `ReadView` fails instead."""
     fast: FastView | None = None
