@@ -3,12 +3,15 @@
 import shlex
 import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from quorate.base.settings import Settings
 from quorate.guests.core import start_probe
+from quorate.guests.core.errors import GuestError
 from quorate.guests.core.start_check import StorageOutageError
+from quorate.guests.qemu.run.check import Request, plan_start
 from quorate.guests.qemu.run.input_files import input_files
 from quorate.node.host import Host
 from quorate.storage.backends.files.directory import DirectoryDriver
@@ -70,3 +73,16 @@ def test_block_storage_is_listed_once_and_no_volume_is_activated(survey, monkeyp
 )
 def test_only_input_files_are_required(arguments, files):
     assert list(input_files(shlex.split(arguments))) == files
+
+
+@pytest.mark.parametrize("refusing", ["storage", "image"])
+def test_incoming_vm_is_refused_if_it_could_not_write(survey, tmp_path, monkeypatch, refusing):
+    image = tmp_path / "var/lib/vz/images/100/vm-100-disk-0.raw"
+    image.parent.mkdir(parents=True)
+    image.touch()
+    if refusing == "storage":
+        monkeypatch.setattr(DirectoryDriver, "check_writable", Mock(side_effect=StorageError("not writable")))
+    else:
+        monkeypatch.setattr("os.access", lambda path, *_: path != image)
+    with pytest.raises(GuestError, match="not writable"):
+        plan_start(survey.host, Request(vmid=100, conf={"scsi0": VOLUMES[0], "kvm": "0"}, incoming="defer"))

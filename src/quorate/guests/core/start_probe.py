@@ -71,6 +71,23 @@ class Probe:
         """Check ``hookscript``. A real start has run it before its check."""
 
 
+class IncomingProbe(Probe):
+    """For a VM that receives its state. QEMU opens the disks for writing only after the switch-over."""
+
+    def storage(self, name: str, *, writable: bool = False) -> Driver:
+        driver = super().storage(name)
+        if writable:
+            with raising(StorageOutageError, StorageError):
+                self.once(("writable", name), driver.check_writable)
+        return driver
+
+    def volume(self, volid: str, *, writable: bool = False) -> None:
+        super().volume(volid, writable=writable)
+        storage, name = parse_volume_id(volid)
+        if isinstance(driver := self.storage(storage), DirectoryDriver):
+            driver.check_permissions(driver.parse_name(name), writable=writable)
+
+
 class Survey(Probe):
     """The queries of predictions. Each has a timeout, and serves any number of guests."""
 

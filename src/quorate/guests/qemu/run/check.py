@@ -16,7 +16,7 @@ from quorate.config.guest import is_true
 from quorate.config.mappings import Kind
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.start_check import Checklist, StartResult, UndecidedError
-from quorate.guests.core.start_probe import Probe
+from quorate.guests.core.start_probe import IncomingProbe, Probe
 from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.config.drives import DISKS, EMPTY, NICS, Drive, drive_of
 from quorate.guests.qemu.disks import tpm
@@ -80,7 +80,7 @@ class Plan:
 def plan_start(host: Host, request: Request) -> Plan:
     """Check a real start, and warn of what it does without. Raises GuestError with all blockers."""
     release_devices(host, request.vmid)  # of a run that was not cleaned up
-    result, plan = check_start(Probe(host), request)
+    result, plan = check_start(Probe(host) if request.incoming is None else IncomingProbe(host), request)
     if plan is None:
         raise GuestError(result.reason)
     for note in result.notes:

@@ -82,6 +82,12 @@ class DirectoryDriver(Driver):
 
         For predictions: opening it would recall the NFS delegation or SMB lease of the node that uses it.
         """
+        self.check_permissions(volume, writable=writable)
+        if writable and not volume.is_base and self.storage.shared and volume.owner is not None:
+            self._beacons.check(volume.owner, renew=renew_beacon)
+
+    def check_permissions(self, volume: VolumeName, *, writable: bool) -> None:
+        """Raise StorageError if this node may not open an existing volume. Does not open it."""
         location, writes = self.location(volume), writable and not volume.is_base
         if isinstance(location, File) and not os.access(location.path, os.R_OK | os.W_OK * writes):
             raise StorageError(
@@ -89,8 +95,6 @@ class DirectoryDriver(Driver):
                 f" '{self.host.node}': check the owner, mode and attributes of '{location.path}'"
                 + write_probe.squash_advice(self.storage)
             )
-        if writes and self.storage.shared and volume.owner is not None:
-            self._beacons.check(volume.owner, renew=renew_beacon)
 
     @cached_property
     def _beacons(self) -> Beacons:
