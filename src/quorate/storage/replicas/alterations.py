@@ -15,6 +15,8 @@ from quorate.storage.replicas.record import RECORD, decode_record, file_stamp
 class Alteration(NamedTuple):
     size: int
     recorded_size: int
+    is_write: bool
+    """Otherwise it may only have been moved, or have another owner or mode."""
 
 
 def find_alteration(driver: Driver, volume: VolumeName) -> Alteration | None:
@@ -22,19 +24,15 @@ def find_alteration(driver: Driver, volume: VolumeName) -> Alteration | None:
     if driver.storage.shared:
         return None
     path = durable_directory(driver.host.settings, volume.owner or 0) / RECORD
-    with suppress(OSError, ValueError, IndexError):  # a missing image and a damaged record have their checks
+    with suppress(OSError, ValueError):  # a missing image and a damaged record have their checks
         record = decode_record(content := path.read_bytes())
         entry = record.volumes.get(driver.volid(volume))
-        if entry is None or entry.written or not (entry.states and entry.stamp) or record.pending:
+        if entry is None or entry.written or not (entry.complete and entry.stamp) or record.pending:
             return None
         if isinstance(location := driver.location(volume), File):
-            status, recorded = location.path.stat(), int(entry.stamp.split(":")[1])
-            if (
-                file_stamp(status) != entry.stamp
-                and status.st_size <= recorded
-                and path.read_bytes() == content
-            ):
-                return Alteration(status.st_size, recorded)
+            status, (_, size, ctime) = location.path.stat(), map(int, entry.stamp.split(":"))
+            if file_stamp(status) != entry.stamp and path.read_bytes() == content:
+                return Alteration(status.st_size, size, status.st_size != size or status.st_mtime_ns > ctime)
     return None
 
 
@@ -46,3 +44,16 @@ def check_not_truncated(driver: Driver, volume: VolumeName) -> None:
             f"the replica of '{driver.volid(volume)}' was truncated to {change.size} bytes: let its"
             f" job run. To use what is left, extend it with 'truncate -s {change.recorded_size}'"
         )
+
+
+def check_not_overwritten(driver: Driver, volume: VolumeName) -> None:
+    """Raise StorageError if a failover would find foreign data in a replica. Raises CfsError.
+
+    On the guest's own node, the administrator may edit the image.
+    """
+    if (change := find_alteration(driver, volume)) and change.is_write:
+        guest = driver.host.cfs.guests().get(volume.owner or 0)
+        if guest is not None and guest.node != driver.host.node:
+            raise StorageError(
+                f"another program has written to the replica of '{driver.volid(volume)}': let its job run"
+            )

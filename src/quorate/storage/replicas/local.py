@@ -20,6 +20,7 @@ from quorate.storage.replicas.paths import durable_directory, runtime_directory
 from quorate.storage.replicas.record import file_stamp
 from quorate.storage.replicas.store import Store
 from quorate.storage.traits import kinds_with
+from quorate.storage.transfer import qemu_img
 from quorate.storage.transfer.flushing import confirm_flushed
 from quorate.storage.transfer.libnbd import READS_AS_ZERO, NbdClient
 from quorate.storage.transfer.qemu_nbd import served
@@ -82,6 +83,16 @@ class LocalVolumes:
         except OSError as err:
             raise StorageError(f"unable to examine volume '{volid}': {err.strerror}") from err
         return file_stamp(stat)
+
+    def is_damaged(self, volid: str) -> bool:
+        driver, volume = self._resolve(volid)
+        if volume.format == "raw" or not isinstance(location := driver.location(volume), File):
+            return False
+        with qemu_img.explaining(f"unable to check volume '{volid}'"):
+            arguments = ["check", "-U", "--output=json", "-f", volume.format, "--", str(location.path)]
+            report = json.loads(qemu_img.query(arguments, accept=(0, 1, 2, 3)) or "{}")
+        # An image that cannot be opened gets no report. Leaked clusters are harmless.
+        return bool(not report or report.get("corruptions") or report.get("check-errors"))
 
     @contextmanager
     def open(self, volid: str, *, writable: bool) -> Iterator[NbdImage]:

@@ -82,6 +82,9 @@ class Volumes(Protocol):
     def stamp(self, volid: str) -> str:
         """Return `Entry.stamp`."""
 
+    def is_damaged(self, volid: str) -> bool:
+        """Return whether the metadata of its image format is broken, which no write to the disk repairs."""
+
     def open(self, volid: str, *, writable: bool) -> AbstractContextManager[Image]:
         """All writes have succeeded once the block has ended without an error."""
 
@@ -152,6 +155,11 @@ class Store:
         if entry.states and entry.stamp != self.volumes.stamp(volid):
             return replace(entry, states={})
         return entry
+
+    def is_altered(self, volid: str) -> bool:
+        """Return whether a volume's file has changed since its entry was recorded."""
+        entry = self.entry(volid)
+        return entry is not None and bool(entry.stamp) and entry.stamp != self.volumes.stamp(volid)
 
     def equals(self, volid: str, state: str) -> bool:
         """Return whether nothing has written, or begun to write, to a volume since it had a state."""

@@ -67,6 +67,7 @@ class Receiver:
         with self._store.locked():
             self._check_sender()
             self._store.directory.remove(JOURNAL)
+            self._free_damaged(offer)
             self._free_oversized(offer)
             new = {volid for volid in offer.sizes if not self._store.exists(volid)}
             entries = {
@@ -121,7 +122,7 @@ class Receiver:
             for volid in run.entries:
                 if volid in run.journaled:
                     self._keep_lost_data(volid, outcomes[volid].base)
-                self._store.grow(volid, run.offer.sizes[volid])
+                self._grow(volid, run.offer.sizes[volid])
                 entries[volid] = Entry(states={**outcomes[volid].others, run.offer.state: ()}, written=False)
             self._check_room(run.sizes)
             self._active = None
@@ -143,6 +144,25 @@ class Receiver:
         if self._active is None:
             raise StorageError("no replication run has been started")
         return self._active
+
+    def _grow(self, volid: str, size: int) -> None:
+        """Drop a valid stamp first, or the growth would count as another program's write."""
+        entry = self._store.record.volumes[volid]
+        if entry.stamp and self._store.size(volid) < size and not self._store.is_altered(volid):
+            self._store.update({volid: replace(entry, states={}, stamp="")})
+        self._store.grow(volid, size)
+
+    def _free_damaged(self, offer: Offer) -> None:
+        """Delete the mere copies whose image format another program has broken."""
+        damaged = [
+            volid
+            for volid in offer.sizes
+            if not self._store.record.volumes.get(volid, Entry()).written
+            if self._store.is_altered(volid) and self._volumes.is_damaged(volid)
+        ]
+        for volid in damaged:
+            self._log(f"the replica of '{volid}' is damaged, and is copied again")
+        free_replicas(self._store, lambda volid: volid in damaged, self._log)
 
     def _free_oversized(self, offer: Offer) -> None:
         """Volumes cannot shrink, but the name of a deleted disk may now belong to a smaller one."""
