@@ -2,13 +2,17 @@
 
 import errno
 import os
+import subprocess
 import threading
+from unittest.mock import Mock
 
 import pytest
 
+from quorate.base.process.commands import CommandError
 from quorate.storage.backends.files import write_probe
 from quorate.storage.names import StorageError
 from quorate.storage.stall import StalledError
+from quorate.storage.transfer import qemu_img
 
 
 @pytest.fixture
@@ -52,3 +56,27 @@ def test_hanging_server_is_named(world, monkeypatch):
     with pytest.raises(StalledError, match="server 'nas'"):
         world[1].driver("nas").check_writable()
     released.set()
+
+
+@pytest.mark.parametrize("as_query", [False, True])
+@pytest.mark.parametrize("is_old", [False, True])
+def test_probe_removes_only_an_abandoned_probe(driver, as_query, is_old):
+    images = driver.files.place("images")
+    left, other = images / f"{write_probe.PREFIX}left", images / "999"
+    for directory in (left, other):
+        directory.mkdir()
+        os.utime(directory, (1, 1) if is_old else None)
+    if as_query:
+        argv = write_probe.write_question(images).argv
+        assert subprocess.check_output(argv, text=True) == f"{images}\n"
+    else:
+        driver.check_writable()
+    assert list(images.glob(".*")) == ([] if is_old else [left])
+    assert other.exists()
+
+
+def test_image_whose_header_the_server_dropped_names_a_full_storage(driver, monkeypatch):
+    error = CommandError(["qemu-img"], "exit code 1", "qemu-img: x: Image is not in qcow2 format")
+    monkeypatch.setattr(qemu_img, "modify", Mock(side_effect=error))
+    with pytest.raises(StorageError, match=r"storage 'all' .* full"):
+        driver.allocate(100, 1 << 20, "qcow2")

@@ -256,7 +256,16 @@ class DirectoryStorage:
                 chosen = "off"
             arguments += ["-o", f"preallocation={chosen}"]
         with self._running_qemu_img("unable to create image"):
-            qemu_img.modify([*arguments, "--", str(path), str(_blocks(size))], path, None)
+            try:
+                qemu_img.modify([*arguments, "--", str(path), str(_blocks(size))], path, None)
+            except CommandError as err:
+                if f"not in {form} format" not in err.stderr:
+                    raise
+                # NFS reports a refused write late, so qemu-img only fails to read its own header
+                raise StorageError(
+                    f"unable to create image: storage '{self.name}' did not keep the image's header: check"
+                    " whether it is full or over its quota"
+                ) from err
 
     def flush(self, volume: VolumeName) -> None:
         """Write the volume and its directory entry to stable storage."""

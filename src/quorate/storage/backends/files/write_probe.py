@@ -20,11 +20,20 @@ from quorate.storage.stall import BackgroundSteps, StalledError
 TIMEOUT: Final = 30.0
 """Seconds; the server commits the probe to disks that are busy with all the starts of a failover."""
 PREFIX: Final = ".quorate-probe-"
+ABANDONED_AFTER: Final = 3600
+"""Seconds after which a probe is abandoned. Measured against a new one: a server's clock may differ."""
 
 _HARMLESS: Final = (errno.ENOSPC, errno.EDQUOT, errno.ENOENT)
 """Guests can start on a full storage, and a missing directory has no disks."""
+_SWEEP: Final = (
+    f'for old in {PREFIX}*; do [ "$old" = "$probe" ] && continue;'
+    f' [ "$(stat -c %Y "$old")" -lt $(($(stat -c %Y "$probe") - {ABANDONED_AFTER})) ] && rmdir "$old";'
+    " break; done 2>/dev/null"
+)
+"""Examines one other probe, since a share that forbids deleting has thousands."""
 _WRITE: Final = (
-    f'cd -P "$1" && pwd && probe=$(mktemp -d {PREFIX}XXXXXXXXXXXX 2>&1) && rmdir "$probe" || echo "$probe"'
+    f'cd -P "$1" && pwd && probe=$(mktemp -d {PREFIX}XXXXXXXXXXXX 2>&1)'
+    f' && {{ {_SWEEP}; rmdir "$probe"; }} || echo "$probe"'
 )
 _OPEN: Final = (
     'said=$(cd -P "$2" && pwd && dd of="$3" conv=nocreat,notrunc count=0 2>&1);'
@@ -90,7 +99,11 @@ def _probe(directory: Path) -> None:
     probe = directory / f"{PREFIX}{os.urandom(8).hex()}"
     probe.mkdir()
     with suppress(OSError):  # a share may forbid deleting
+        now = probe.stat().st_mtime
         probe.rmdir()
+        for old in directory.glob(f"{PREFIX}*"):
+            if old.lstat().st_mtime < now - ABANDONED_AFTER:
+                old.rmdir()
 
 
 def _remedy(storage: Storage) -> str:
