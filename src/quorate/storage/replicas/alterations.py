@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -9,7 +10,7 @@ from quorate.storage.driver import Driver
 from quorate.storage.location import File
 from quorate.storage.names import StorageError, VolumeName
 from quorate.storage.replicas.paths import durable_directory
-from quorate.storage.replicas.record import RECORD, decode_record, file_stamp
+from quorate.storage.replicas.record import RECORD, decode_record
 
 
 class Alteration(NamedTuple):
@@ -17,6 +18,11 @@ class Alteration(NamedTuple):
     recorded_size: int
     is_write: bool
     """Otherwise it may only have been moved, or have another owner or mode."""
+
+
+def file_stamp(status: os.stat_result) -> str:
+    """Return `Entry.stamp`."""
+    return f"{status.st_ino}:{status.st_size}:{status.st_ctime_ns}"
 
 
 def find_alteration(driver: Driver, volume: VolumeName) -> Alteration | None:

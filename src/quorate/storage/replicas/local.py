@@ -14,10 +14,10 @@ from quorate.storage.driver import Driver, Feature
 from quorate.storage.location import BlockDevice, File, block_node
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
 from quorate.storage.replicas import clusters
+from quorate.storage.replicas.alterations import file_stamp
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Range, Ranges
 from quorate.storage.replicas.files import LOCK_TIMEOUT, LocalDirectory
 from quorate.storage.replicas.paths import durable_directory, runtime_directory
-from quorate.storage.replicas.record import file_stamp
 from quorate.storage.replicas.store import Store
 from quorate.storage.traits import kinds_with
 from quorate.storage.transfer import qemu_img

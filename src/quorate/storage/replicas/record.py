@@ -7,7 +7,6 @@ Each replication run gives the content of all disks a unique name, a *state*. Th
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping
 from dataclasses import field
 from typing import Any, Final
@@ -48,11 +47,6 @@ class Pending:
 class Record:
     volumes: dict[str, Entry] = field(default_factory=dict)
     pending: Pending | None = None
-
-
-def file_stamp(status: os.stat_result) -> str:
-    """Return `Entry.stamp`."""
-    return f"{status.st_ino}:{status.st_size}:{status.st_ctime_ns}"
 
 
 def state_name(job: str, token: str) -> str:
