@@ -166,7 +166,8 @@ def test_containers_get_their_down_time_and_are_not_killed_on_the_way_out_or_hom
     sh(n1, "ha-manager add ct:201 --wait")
     timeouts = [f"CT {vmid} did not shut down within 7 s" for vmid in vmids]
     assert_spared("pvecm node drain n1", *timeouts, "so that HA leaves guest 201 alone")
-    assert "maintenance" not in sh(n1, "ha-manager status")
+    assert "maintenance mode" not in sh(n1, "ha-manager status")
+    wait_for(lambda: "ct:201 (n1, started" in sh(n1, "ha-manager status"), timeout=120, what="HA's retry")
     init = "lxc-info --pid --no-humanize --name 200 || true"
     before = sh(n1, init)
     sh(n1, f"pct exec 200 rm /stubborn; kill -PWR {before}")  # its shutdown ends late
