@@ -36,6 +36,8 @@ from lab.storage.disk import add_disk, remove_disk
 from lab.usage import report_usage
 
 KEY_TYPES = ("rsa", "ed25519")
+CHEAP_SSH = "QUORATE_LAB_CHEAP_SSH"
+"""Environment variable for tests: Debian 12's post-quantum key exchange takes up to a tenth of their CPU."""
 GONE = ".gone-"
 INOTIFY_PER_NODE = 7  # systemd takes about six
 _numbers = itertools.count(1)
@@ -299,6 +301,9 @@ def _make_node(record: Record, name: str, *, daemons: bool, plain: bool) -> None
         masks.mkdir(parents=True)
         for unit in (*DAEMONS, *HA_DAEMONS, GUESTS):
             (masks / f"{unit}.service").symlink_to("/dev/null")
+    if os.environ.get(CHEAP_SSH) and not plain:
+        (etc / "ssh/ssh_config.d").mkdir()
+        (etc / "ssh/ssh_config.d/lab.conf").write_text("KexAlgorithms ^curve25519-sha256\n")
     for kind in KEY_TYPES:
         key = ssh_key(name, f"ssh_host_{kind}_key", kind)
         for file in (key, key.with_name(f"{key.name}.pub")):

@@ -26,12 +26,15 @@ from lab.cluster import form_cluster, wait_api, wait_mounted, wait_started
 from lab.errors import LabError
 from lab.handmade import TEST_TOKEN
 from lab.journals import Announcements, Complaint, JournalWatch
+from lab.laboratory import CHEAP_SSH
 from lab.roots.layer import ROOT
 from lab.roots.node_python import prepare_python
 from lab.roots.releases import node_suite, own_suite
 from lab.storage.disks import keep_disks, put_disks
 from lab.testrun.pool import KEPT_DISKS
 from tests.conftest import RETRIED_SETUP
+
+os.environ.setdefault(CHEAP_SSH, "1")
 
 ARTIFACTS = Path(__file__).resolve().parents[2] / "artifacts/lab"
 NEW_NODES = 3
