@@ -16,7 +16,7 @@ from typing import Any, Final
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, Guest
 from quorate.cfs.guest_records import table
-from quorate.cfs.guest_records.backup_status import change_periods, read_status, records_lock
+from quorate.cfs.guest_records.backup_status import change_periods, read_periods, read_status, records_lock
 from quorate.cfs.health_mutes import forget_subject
 from quorate.config.backup import owners
 from quorate.config.backup.status import DIRECTORY, origin_path, status_path
@@ -88,14 +88,18 @@ def begin_guest(cfs: Cfs, vmid: int) -> None:
 def end_guest(cfs: Cfs, vmid: int, pools: tuple[str, ...] = ()) -> None:
     """Forget a guest while its config still reserves the VMID. The users of ``pools`` keep its backups."""
     with records_lock(cfs, vmid):
-        _retire(cfs, vmid, int(time.time()), pools)
+        _retire(cfs, vmid, int(time.time()), pools, (read_identity(cfs, vmid) or Identity()).guest)
 
 
 def after_restore(cfs: Cfs, vmid: int, cluster: str = "", guest: str = "") -> None:
-    """Accept a restored config. With the IDs from a backup of this cluster, become that guest again."""
+    """Accept a restored config. With the IDs of a guest that this cluster has destroyed, become that again.
+
+    The cluster's ID alone is no proof: a separated node keeps it, and would prune a living guest's backups.
+    """
     with records_lock(cfs, vmid):
         if (identity := read_identity(cfs, vmid)) is not None:
-            if cluster == identity.cluster and _ID.fullmatch(guest):
+            destroyed = {period.guest for period in read_periods(cfs, vmid)}
+            if cluster == identity.cluster and _ID.fullmatch(guest) and guest in destroyed:
                 identity = replace(identity, guest=guest, may_have_backups=True)
             _write(cfs, vmid, replace(identity, kind="", ctime="", macs=[]))
 
@@ -160,17 +164,19 @@ def read_cluster_id(cfs: Cfs) -> str:
     return text if _ID.fullmatch(text) else ""
 
 
-def close_period(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...]) -> None:
+def close_period(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...], guest: str = "") -> None:
     """Make the backups up to ``until`` a former guest's. Call it before the records are deleted."""
     identity = read_identity(cfs, vmid)
     has_backups = cfs.exists(status_path(vmid)) or (
         identity.may_have_backups if identity else cfs.exists(origin_path(vmid))
     )
-    change_periods(cfs, vmid, lambda old: owners.after_destroy(old, until, pools, has_backups=has_backups))
+    change_periods(
+        cfs, vmid, lambda old: owners.after_destroy(old, until, pools, has_backups=has_backups, guest=guest)
+    )
 
 
-def _retire(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...] = ()) -> None:
-    close_period(cfs, vmid, until, pools)
+def _retire(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...] = (), guest: str = "") -> None:
+    close_period(cfs, vmid, until, pools, guest)
     forget_subject(cfs, f"guest/{vmid}")
     table.forget_guest(cfs, vmid)
 

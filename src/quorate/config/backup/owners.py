@@ -15,7 +15,7 @@ from quorate.base.dataclass import dataclass
 DIRECTORY: Final = "backup-owners"
 VERSION: Final = 1
 MAX_PERIODS: Final = 32
-_KEYS: Final = ("until", "pools", "is_gap", "is_restored")
+_KEYS: Final = ("until", "pools", "is_gap", "is_restored", "guest")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +28,8 @@ class Period:
     """No guest is known. Backups from it may be another cluster's, or older than the record."""
     is_restored: bool = False
     """The present guest was restored from one of its backups, and so owns them."""
+    guest: str = ""
+    """The identity of its guest, if this cluster has destroyed that."""
     unknown: Mapping[str, object] = field(default_factory=dict, compare=False)
     """Keys that a later version has written."""
 
@@ -53,14 +55,14 @@ def after_claim(periods: Sequence[Period], now: int) -> list[Period]:
 
 
 def after_destroy(
-    periods: Sequence[Period], now: int, pools: tuple[str, ...], *, has_backups: bool
+    periods: Sequence[Period], now: int, pools: tuple[str, ...], *, has_backups: bool, guest: str = ""
 ) -> list[Period]:
     result = [
         replace(each, pools=pools, is_gap=False, is_restored=False) if each.is_restored else each
         for each in periods
     ]
     if has_backups:
-        result.append(Period(until=now, pools=pools))
+        result.append(Period(until=now, pools=pools, guest=guest))
     return _normalized(result, now)
 
 
@@ -87,7 +89,10 @@ def without_pool(periods: Sequence[Period], pool: str) -> list[Period]:
 def format_periods(periods: Sequence[Period], previous: bytes = b"") -> bytes:
     """``previous``: the record to replace. Its unknown keys are kept, unless it is damaged."""
     kept = {} if DAMAGED in parse_periods(previous) else json.loads(previous)
-    entries = [{**each.unknown, **{key: getattr(each, key) for key in _KEYS}} for each in periods]
+    entries = [
+        {**each.unknown, **{key: getattr(each, key) for key in _KEYS if getattr(each, key) != ""}}
+        for each in periods
+    ]
     return json.dumps({**kept, "version": VERSION, "periods": entries}).encode() + b"\n"
 
 
@@ -102,6 +107,7 @@ def parse_periods(content: bytes) -> list[Period]:
                 pools=tuple(map(str, each["pools"])),
                 is_gap=each["is_gap"] is True,
                 is_restored=each["is_restored"] is True,
+                guest=str(each.get("guest", "")),
                 unknown={key: value for key, value in each.items() if key not in _KEYS},
             )
             for each in values["periods"]

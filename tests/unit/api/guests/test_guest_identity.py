@@ -11,7 +11,7 @@ from quorate.backup.archives.directory import checksum_line
 from quorate.backup.archives.origin import origin_of
 from quorate.backup.restore_test.records import read_result, screenshot_path, write_result
 from quorate.cfs.client import Cfs, Guest
-from quorate.cfs.guest_records.identity import read_identity, sweep
+from quorate.cfs.guest_records.identity import after_restore, read_identity, sweep
 from quorate.cfs.guest_records.table import RECORDS, Fate, rename_node
 from quorate.cfs.health_mutes import changing_mutes, read_mutes
 from quorate.cfs.maintenance import read_drain, write_drain
@@ -184,3 +184,11 @@ def test_pool_user_cannot_take_the_id_of_a_volume(tenants, host):
     touch(host.settings.at("/data/images/9999/vm-9999-pvc-1.raw"))
     with pytest.raises(ApiError, match="a volume still names the ID 9999"):
         tenants("POST", VMS, BLUE, vmid=9999, pool="blue")
+
+
+def test_separated_node_does_not_take_the_identity_of_a_guest_that_lives_on(tenants, host):
+    stamp = origin_of(host.cfs, 400).stamp
+    host.cfs.remove(CONFIG)  # with the directories of the nodes that stay in the cluster
+    tenants("POST", VMS, vmid=400)
+    after_restore(host.cfs, 400, *stamp)
+    assert read_identity(host.cfs, 400).guest != stamp.guest
