@@ -42,7 +42,9 @@ def qemu_io(node, path, verb, extents):
 
 
 def images(node, storage):
-    return node.run(["find", f"/srv/{storage}", "-type", "f"]).stdout.split()
+    return node.run(
+        ["find", f"/srv/{storage}", "-type", "f", "!", "-name", ".quorate-storage-*"]
+    ).stdout.split()
 
 
 @pytest.mark.parametrize(("vmid", "form"), [(100, "raw"), (110, "qcow2")])
