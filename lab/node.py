@@ -19,8 +19,8 @@ from lab.errors import LabError, NodeOffError
 from lab.network.switch import Switch
 from lab.nodes.backend import SHARES_FILE, Backend, read_shares
 from lab.nodes.backends import backend_for
+from lab.nodes.frozen_mounts import kill_node
 from lab.nodes.power import Power
-from lab.nodes.processes import kill_cgroup
 from lab.nodes.watchdog import STAY_OFF_FILE, read_resets
 from lab.record import Record, address, write_atomically
 from lab.roots.layer import GUESTS
@@ -177,7 +177,7 @@ class Node:
         """Pull the plug: nothing that was not on disk survives, and no farewell leaves on the network."""
         if self.is_on:
             Switch(self._record).pull_all(self.name)
-            kill_cgroup(self._record.cgroup / self.name)  # all at once, so that none sees another exit
+            kill_node(self._record.cgroup / self.name)  # all at once, so that none sees another exit
         self._wait_off()
 
     def reboot(self, *, wait: bool = True) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 from lab.errors import LabError
 from lab.network.switch import Switch
 from lab.nodes.backends import backend_for
+from lab.nodes.frozen_mounts import kill_node
 from lab.nodes.processes import (
     cgroup_pids,
     first_child,
@@ -101,7 +102,7 @@ def _reset(record: Record, node: str) -> None:
     try:
         Switch(record).pull_all(node)
     finally:
-        kill_cgroup(record.cgroup / node)
+        kill_node(record.cgroup / node)
 
 
 def _wait_for_child(process: subprocess.Popen[bytes]) -> int | None:

@@ -311,3 +311,19 @@ def test_what_a_crashed_lab_left_is_taken_away() -> None:
     with Lab(nodes=1, boot=[], daemons=False):  # starting any lab cleans up
         assert name not in records.names()
     assert not is_alive(init, started)
+
+
+def test_power_cut_releases_the_frozen_image_of_a_container(laboratories):
+    script = """
+        truncate -s 8M /srv/image; mkfs.ext4 -q /srv/image; mount -o loop /srv/image /mnt
+        mkdir -p /sys/fs/cgroup/lxc/100
+        setsid sleep 600 </dev/null >/dev/null 2>&1 &
+        echo $! > /sys/fs/cgroup/lxc/100/cgroup.procs
+        fsfreeze --freeze /mnt; findmnt -no SOURCE /mnt
+    """
+    with laboratories.lab(nodes=1, daemons=False) as lab:
+        device = Path(lab.nodes[0].run(["sh", "-ec", script]).stdout.strip())
+        mounted = Path("/proc/fs/ext4", device.name)
+        assert mounted.exists()
+        lab.nodes[0].power_cut()
+        wait_for(lambda: not mounted.exists(), timeout=30, what="the kernel to release the image")
