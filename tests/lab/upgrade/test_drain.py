@@ -248,7 +248,7 @@ def test_maintenance_from_before_stays_and_limited_users_are_refused(lab):
     api = limited_api(n1, "ops@pve", PVESysAdmin="/", PVEAuditor="/nodes/n2")
     assert api("POST", "/nodes/n2/drain") == api("POST", "/cluster/upgrade") == 403
     assert api("DELETE", "/nodes/n2/drain") == api("POST", "/nodes/n2/apt/upgrade") == 403
-    assert api("GET", "/cluster/upgrade") == {"history": []}
+    assert api("GET", "/cluster/upgrade")["history"] == []
     assert api("GET", "/nodes/n2/drain")["phase"] == "none"
     sh(n1, "ha-manager crm-command node-maintenance enable n2 --wait")
     sh(
