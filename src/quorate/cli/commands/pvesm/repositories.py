@@ -58,6 +58,20 @@ def with_recovery_sheet(settings: Settings, add: Command) -> Command:
     return replace(add, run=run)
 
 
+def with_new_password_sheet(settings: Settings, change: Command) -> Command:
+    """Print the sheet after ``pvesm set --password``, unless the password counts as saved."""
+
+    def run(params: dict[str, Any]) -> int:
+        if (status := change.run(params)) or "password" not in params:
+            return status
+        with raising(CommandFailed, QuorateError):
+            storage = Storages(host := Host(settings=settings)).definitions()[params["storage"]]
+        is_needed = storage.is_for(host.node) and _needs_sheet({**storage.options, "type": storage.kind})
+        return _print_sheet(settings, params) if is_needed else 0
+
+    return replace(change, run=run)
+
+
 def _needs_sheet(params: dict[str, Any]) -> bool:
     return (
         traits_of(params["type"]).is_repository
