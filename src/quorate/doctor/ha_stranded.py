@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
+from quorate.doctor.advice import Destructive
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.jobs import jobs_of
@@ -54,10 +55,12 @@ def _trouble(store: HaStore, view: ClusterView, sid: str) -> Trouble | None:
     lines += [f"{node} may have a replica of unknown age" for node in sorted(unrecorded)]
     # With all nodes online, the previous one is back, and starting from a replica would lose data needlessly.
     target = usable[0].node if usable and not all(view.members.values()) else "NODE"
-    commands = (
-        f"{guest.node}# pvesm list {volumes[0].partition(':')[0]} --vmid {vmid}  # stop if it is listed",
-        f"ha-manager set {sid} --state disabled --wait",
-        f"mv /etc/pve/{path} /etc/pve/{path_of(target, guest.kind, vmid)}",
-        f"ha-manager set {sid} --state started",
+    listing = f"{guest.node}# pvesm list {volumes[0].partition(':')[0]} --vmid {vmid}"
+    move = Destructive(
+        f"ha-manager set {sid} --state disabled --wait"
+        f" && mv /etc/pve/{path} /etc/pve/{path_of(target, guest.kind, vmid)}"
+        f" && ha-manager set {sid} --state started",
+        f"{guest.node} does not list the volume",
+        f"the writes that the copy on {target} lacks",
     )
-    return Trouble(Kind.HA_SERVICE_ERROR, "\n".join(lines), commands, CLUSTER)
+    return Trouble(Kind.HA_SERVICE_ERROR, "\n".join(lines), (listing,), CLUSTER, destructive=(move,))

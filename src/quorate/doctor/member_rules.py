@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.doctor.advice import manual
 from quorate.doctor.facts import Facts, Other
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 
@@ -55,7 +56,9 @@ def stopped_services(facts: Facts) -> Iterator[Trouble]:
 def _unfinished_changes(facts: Facts) -> Iterator[Trouble]:
     for old, new in facts.renames.items():
         evidence = f"corosync.conf lists {new}, but /etc/pve/nodes/{old} has that host's SSH key"
-        command = f"pvecm node rename {old} {new}  # only if {new} was called {old}, and no rename is running"
+        command = manual(
+            f"if {new} was called {old}, and no rename is running", f"pvecm node rename {old} {new}"
+        )
         where = facts.node if old == facts.node else new
         yield Trouble(Kind.UNFINISHED_RENAME, evidence, _on(facts, where, command), CLUSTER)
     if (change := facts.readdress) is not None:
@@ -75,14 +78,15 @@ def _dead_address(facts: Facts, name: str, node: Other) -> Trouble:
     old = node.member_address
     evidence = f"/etc/pve/.members lists {old} for {name}, which responds at {node.address} and lacks {old}"
     if old in node.link_addresses:
-        commands = ["ip -brief address", f"ifup --force INTERFACE  # the one that should have {old}"]
+        commands = [
+            "ip -brief address",
+            manual(f"for the one that should have {old}", "ifup --force INTERFACE"),
+        ]
     else:
         pattern = old.replace(".", r"\.")
-        commands = [
-            rf"sed -i 's/^\s*{pattern}\s/{node.address} /' /etc/hosts  # only if {old} is gone for good",
-            "systemctl restart pve-cluster",
-            "pvecm updatecerts --force",
-        ]
+        edit = rf"sed -i 's/^\s*{pattern}\s/{node.address} /' /etc/hosts"
+        change = f"{edit} && systemctl restart pve-cluster && pvecm updatecerts --force"
+        commands = ["ip -brief address", manual(f"if {old} is gone for good", change)]
     return Trouble(Kind.DEAD_ADDRESS, evidence, _on(facts, name, *commands), f"node/{name}")
 
 

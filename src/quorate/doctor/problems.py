@@ -10,6 +10,7 @@ from enum import Enum
 from typing import Final
 
 from quorate.base.findings import Severity
+from quorate.doctor.advice import Destructive
 
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 CLUSTER: Final = "cluster"
@@ -766,8 +767,8 @@ class Kind(Enum):
 class Trouble:
     """A detected problem. ``evidence``: what was observed; ``commands``: the fix, in order.
 
-    A command for another node starts with ``NODE# ``. A risky one ends with its precondition as a shell
-    comment, so that both are copied together.
+    A command for another node starts with ``NODE# ``. Pasting all of them must be harmless: see
+    `quorate.doctor.advice` for those that need a decision or delete something.
     """
 
     kind: Kind
@@ -780,3 +781,7 @@ class Trouble:
     """
     part: str = field(default="", compare=False)
     """Which part of the subject has it, such as the target of a guest's backup."""
+    destructive: tuple[Destructive, ...] = ()
+
+    def __post_init__(self) -> None:
+        assert self.commands or not self.destructive, "a destructive command must not come first"

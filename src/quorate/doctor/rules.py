@@ -14,6 +14,7 @@ from typing import Final
 
 from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
 from quorate.doctor.member_rules import UNKNOWN_KEY, member_troubles, stopped_services
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
@@ -102,13 +103,19 @@ def _old_configuration(facts: Facts) -> Iterator[Trouble]:
 
 def _half_joined(facts: Facts) -> Iterator[Trouble]:
     member = next((other.address for other in facts.others.values() if other.address), "MEMBER")
-    again = f"pvecm add {member} --force  # replaces all that this node has in /etc/pve"
+    again = Destructive(
+        f"pvecm add {member} --force",
+        "this node is to join that cluster",
+        "all that this node has in /etc/pve, including its guests' configs",
+    )
     renaming = facts.node in facts.renames.values()
     if facts.unfinished_join:
-        yield Trouble(Kind.HALF_JOINED, facts.unfinished_join, (again,))
+        yield Trouble(
+            Kind.HALF_JOINED, facts.unfinished_join, ("ls -R /etc/pve/nodes",), destructive=(again,)
+        )
     elif facts.clustered and facts.mounted and facts.in_cluster_conf is None and not facts.stopped:
         evidence = "Corosync is configured on this node, but /etc/pve holds no cluster's configuration"
-        yield Trouble(Kind.HALF_JOINED, evidence, (again,))
+        yield Trouble(Kind.HALF_JOINED, evidence, ("ls -R /etc/pve/nodes",), destructive=(again,))
     elif facts.clustered and facts.mounted and not facts.has_certificate and not renaming:
         evidence = f"{facts.node} has no certificate in /etc/pve/nodes/{facts.node}"
         finish = ("pvecm updatecerts --force", "systemctl reload-or-restart pvedaemon pveproxy")
@@ -121,8 +128,16 @@ def _half_joined(facts: Facts) -> Iterator[Trouble]:
             yield Trouble(Kind.HALF_JOINED, evidence, (f"{name}# pvecm updatecerts --force",), f"node/{name}")
         elif other.online is False:
             evidence = f"{name} stands in corosync.conf, but was never a complete member and is offline"
-            remove = f"pvecm delnode {name}  # unless it is joining right now"
-            yield Trouble(Kind.HALF_JOINED, evidence, (remove,), f"node/{name}")
+            remove = Destructive(
+                f"pvecm delnode {name}", "it is not joining right now", f"the membership of {name}"
+            )
+            yield Trouble(
+                Kind.HALF_JOINED,
+                evidence,
+                (f"pvecm delnode {name} --plan",),
+                f"node/{name}",
+                destructive=(remove,),
+            )
 
 
 def _nameless(facts: Facts) -> Iterator[Trouble]:
@@ -153,10 +168,17 @@ def _wrong_key(facts: Facts) -> Iterator[Trouble]:
     for name in sorted(name for name in keys if keys[name] != right):
         copy = f"scp -p {path} {_remote(facts.others[name].address or name, path)}"
         restart = f"{name}# systemctl restart corosync"
+        evidence = f"{path} of {name} is another one than that of the cluster"
         if answers[name].quorate and facts.quorum is not None and facts.quorum.quorate:
-            restart += "  # both have quorum: what one side alone changed in /etc/pve is lost"
-        commands = (copy, restart) if facts.key == right else ()
-        yield Trouble(Kind.WRONG_KEY, f"{path} of {name} is another one than that of the cluster", commands)
+            loses = "what one side alone has changed in /etc/pve, as both have quorum"
+            steps = tuple(
+                Destructive(each, "you have compared both sides", loses) for each in (copy, restart)
+            )
+            yield Trouble(
+                Kind.WRONG_KEY, evidence, ("pvecm status", f"{name}# pvecm status"), destructive=steps
+            )
+        else:
+            yield Trouble(Kind.WRONG_KEY, evidence, (copy, restart) if facts.key == right else ())
 
 
 def _remote(host: str, path: str) -> str:
@@ -192,6 +214,7 @@ def _quorum(facts: Facts) -> Iterator[Trouble]:
     if running:
         evidence += f"; of these {', '.join(running)} run, but Corosync does not reach them"
     fewer = f"pvecm expected {max(quorum.votes, 1)}"
+    destructive: tuple[Destructive, ...] = ()
     if running or (offline and _votes_for_others(quorum)):
         commands = ["pvecm links", *(f"{name}# pvecm doctor" for name in running or offline)]
     elif quorum.votes >= quorum.needed:
@@ -201,8 +224,10 @@ def _quorum(facts: Facts) -> Iterator[Trouble]:
     else:
         names = names or "the missing nodes"
         evidence += f".\nStart {names}, or fix the network to them"
-        commands = ["pvecm links", f"{fewer}  # only if {names} are off and stay off"]
-    yield Trouble(Kind.NO_QUORUM, evidence, tuple(commands))
+        commands = ["pvecm links"]
+        loses = "the disks of guests that then run twice, and one side's changes to /etc/pve"
+        destructive = (Destructive(fewer, f"{names} are off and stay off", loses),)
+    yield Trouble(Kind.NO_QUORUM, evidence, tuple(commands), destructive=destructive)
 
 
 def _votes_for_others(quorum: Quorum) -> bool:
@@ -231,11 +256,9 @@ def _qdevice(facts: Facts) -> Iterator[Trouble]:
 def _awaited_copies(facts: Facts) -> Iterator[Trouble]:
     if facts.awaited_copies and facts.quorum is not None and facts.quorum.quorate:
         names = ", ".join(facts.awaited_copies)
-        commands = (
-            *(f"{name}# systemctl start pve-cluster" for name in facts.awaited_copies),
-            f"pvecm expected 1  # only if that is impossible: changes that only {names} has are lost",
-        )
-        yield Trouble(Kind.AWAITED_COPY, f"pmxcfs does not run on {names}", commands)
+        commands = tuple(f"{name}# systemctl start pve-cluster" for name in facts.awaited_copies)
+        give_up = Destructive("pvecm expected 1", "that is impossible", f"the changes that only {names} has")
+        yield Trouble(Kind.AWAITED_COPY, f"pmxcfs does not run on {names}", commands, destructive=(give_up,))
 
 
 def _split(facts: Facts) -> Iterator[Trouble]:
@@ -309,7 +332,7 @@ def _members(facts: Facts) -> Iterator[Trouble]:
 def _disks(facts: Facts) -> Iterator[Trouble]:
     for disk in facts.disks:
         if disk.read_only:
-            restart = "systemctl reboot  # checks the file system; move the guests away first, if they can"
+            restart = manual("to check the file system, after moving the guests away", "systemctl reboot")
             look = (f"findmnt -T {disk.path}", "dmesg --level=emerg,alert,crit,err | tail")
             yield Trouble(Kind.DISK_READ_ONLY, f"{disk.path} is mounted read-only", (*look, restart))
             continue
@@ -320,14 +343,18 @@ def _disks(facts: Facts) -> Iterator[Trouble]:
             evidence = f"{disk.path}: no inodes are free"
         else:
             continue
-        commands = (f"du -xh --max-depth=2 {disk.path} | sort -h | tail", "journalctl --vacuum-size=200M")
-        yield Trouble(Kind.DISK_FULL, evidence, commands)
+        commands = (f"du -xh --max-depth=2 {disk.path} | sort -h | tail",)
+        vacuum = Destructive("journalctl --vacuum-size=200M", "the journal takes the space", "older logs")
+        yield Trouble(Kind.DISK_FULL, evidence, commands, destructive=(vacuum,))
 
 
 def _stuck(facts: Facts) -> Iterator[Trouble]:
     for path in facts.stuck:
-        give_up = f"umount -f -l {path}  # only if its server stays away: what was not written yet is lost"
-        yield Trouble(Kind.STUCK_MOUNT, f"{path} does not answer", (f"findmnt {path}", give_up))
+        quoted = shlex.quote(path)
+        give_up = Destructive(f"umount -f -l {quoted}", "its server stays away", "what was not written yet")
+        yield Trouble(
+            Kind.STUCK_MOUNT, f"{path} does not answer", (f"findmnt {quoted}",), destructive=(give_up,)
+        )
 
 
 def _removed_nodes(facts: Facts) -> Iterator[Trouble]:
@@ -402,7 +429,7 @@ def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
             section = f" in [{finding.section}]" if finding.section else ""
             evidence.append(f"VM {vmid}, {finding.key}{section}: {finding.problem}")
         accept = [
-            f"echo {shlex.quote(finding.acceptance)} >> {ACCEPTED_VOLUMES}  # only if it is intended"
+            manual("if it is intended", f"echo {shlex.quote(finding.acceptance)} >> {ACCEPTED_VOLUMES}")
             for finding in findings
         ]
         show = f"cat /etc/pve/qemu-server/{vmid}.conf"
@@ -413,16 +440,25 @@ def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
 
 def _vm_private_keys(facts: Facts) -> Iterator[Trouble]:
     for finding in facts.vm_findings:
-        if finding.key == "sshkeys":
-            section = f" in [{finding.section}]" if finding.section else ""
-            command = f"qm set {finding.vmid} --sshkeys FILE.pub"
-            if finding.section not in (None, "pending"):
-                command = f"qm delsnapshot {finding.vmid} {shlex.quote(str(finding.section))}"
+        if finding.key != "sshkeys":
+            continue
+        vmid, section = finding.vmid, finding.section
+        evidence = f"VM {vmid}, sshkeys" + (f" in [{section}]" if section else "")
+        if section is None or section == "pending":
+            command = manual("with the public key", f"qm set {vmid} --sshkeys FILE.pub")
+            yield Trouble(Kind.VM_PRIVATE_KEY, evidence, (command,), f"guest/{vmid}")
+        else:
+            delete = Destructive(
+                f"qm delsnapshot {vmid} {shlex.quote(section)}",
+                "nobody will roll back to it",
+                f"the snapshot '{section}' of VM {vmid}",
+            )
             yield Trouble(
                 Kind.VM_PRIVATE_KEY,
-                f"VM {finding.vmid}, sshkeys{section}",
-                (command,),
-                f"guest/{finding.vmid}",
+                evidence,
+                (f"qm listsnapshot {vmid}",),
+                f"guest/{vmid}",
+                destructive=(delete,),
             )
 
 
@@ -436,7 +472,7 @@ def _vm_io_errors(facts: Facts) -> Iterator[Trouble]:
 
 def _vm_device_mismatches(facts: Facts) -> Iterator[Trouble]:
     for vmid, difference in sorted(facts.device_mismatches.items()):
-        commands = (f"qm reconcile {vmid}", f"qm reboot {vmid}  # if a difference remains")
+        commands = (f"qm reconcile {vmid}", manual("if a difference remains", f"qm reboot {vmid}"))
         yield Trouble(Kind.VM_DEVICE_MISMATCH, f"VM {vmid}: {difference}", commands, f"guest/{vmid}")
 
 

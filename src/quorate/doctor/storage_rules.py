@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from quorate.doctor.advice import manual
 from quorate.doctor.facts import Facts
 from quorate.doctor.problems import Kind, Trouble
 
@@ -26,7 +27,7 @@ def storage_troubles(facts: Facts) -> Iterator[Trouble]:
         elif storage.failure and storage.mountpoint not in facts.stuck:
             commands = (
                 f"pvesm list {storage.name}  # activates it, or shows why that fails",
-                f"pvesm set {storage.name} --nodes NODES  # if only other nodes have it",
+                manual("if only other nodes have it", f"pvesm set {storage.name} --nodes NODES"),
             )
             yield Trouble(
                 Kind.STORAGE_INACTIVE,

@@ -6,9 +6,11 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from quorate.doctor.advice import Destructive
 from quorate.doctor.problems import CLUSTER, Trouble
 
 MAX_LINES: Final = 12
+MAX_DESTRUCTIVE: Final = 6
 MAX_LINE: Final = 500
 """Limits on a finding's evidence and commands, so that it always fits into a status value."""
 _PROMPT: Final = re.compile(r"\S+# ")
@@ -27,6 +29,8 @@ class Finding(NamedTuple):
     since: int
     nodes: Sequence[str]
     """The nodes that report it."""
+    destructive: Sequence[Mapping[str, str]] = ()
+    """The fields of each `Destructive`. Version 0.4 neither sends nor reads them."""
 
     @property
     def key(self) -> str:
@@ -44,7 +48,9 @@ def to_findings(troubles: Iterable[Trouble], node: str, now: int, since: Mapping
         groups.setdefault((trouble.kind.name, trouble.subject or f"node/{node}"), []).append(trouble)
     findings = []
     for (code, subject), group in groups.items():
-        kind, commands = group[0].kind, (command for each in group for command in each.commands)
+        kind = group[0].kind
+        commands = _commands([_on(node, command) for command in each.commands] for each in group)
+        destructive = (_fields(node, step) for each in group for step in each.destructive)
         findings.append(
             Finding(
                 code=code,
@@ -53,9 +59,10 @@ def to_findings(troubles: Iterable[Trouble], node: str, now: int, since: Mapping
                 title=kind.title,
                 meaning=kind.meaning,
                 evidence=_evidence(each.evidence for each in group),
-                commands=_commands(each if _PROMPT.match(each) else f"{node}# {each}" for each in commands),
+                commands=commands,
                 since=min(now, since.get(finding_key(code, subject), now)),
                 nodes=[node],
+                destructive=_destructive(destructive) if commands else [],
             )
         )
     return findings
@@ -71,7 +78,9 @@ def merge(findings: Iterable[Finding]) -> list[Finding]:
         if finding.subject != CLUSTER and finding.evidence != first.evidence:
             evidence = _evidence([first.evidence, finding.evidence])
             first = first._replace(
-                evidence=evidence, commands=_commands([*first.commands, *finding.commands])
+                evidence=evidence,
+                commands=_commands([first.commands, finding.commands]),
+                destructive=_destructive([*first.destructive, *finding.destructive]),
             )
         nodes = sorted({*first.nodes, *finding.nodes})
         merged[finding.key] = first._replace(since=min(first.since, finding.since), nodes=nodes)
@@ -83,6 +92,24 @@ def _evidence(texts: Iterable[str]) -> str:
     return "\n".join(lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], "and more"])
 
 
-def _commands(commands: Iterable[str]) -> list[str]:
-    """Drop a command that is too long: a truncated one could do something else."""
-    return [*dict.fromkeys(each for each in commands if len(each) <= MAX_LINE)][:MAX_LINES]
+def _on(node: str, command: str) -> str:
+    return command if _PROMPT.match(command) else f"{node}# {command}"
+
+
+def _fields(node: str, step: Destructive) -> Mapping[str, str]:
+    return Destructive(_on(node, step.command), step.condition[:MAX_LINE], step.loses[:MAX_LINE])._asdict()
+
+
+def _commands(repairs: Iterable[Sequence[str]]) -> list[str]:
+    """Join the repairs that fit completely: a truncated command or half a repair could do something else."""
+    commands: list[str] = []
+    for repair in repairs:
+        joined = [*dict.fromkeys([*commands, *repair])]
+        if len(joined) <= MAX_LINES and all(len(each) <= MAX_LINE for each in repair):
+            commands = joined
+    return commands
+
+
+def _destructive(steps: Iterable[Mapping[str, str]]) -> list[Mapping[str, str]]:
+    unique = {step["command"]: step for step in steps if len(step["command"]) <= MAX_LINE}
+    return [*unique.values()][:MAX_DESTRUCTIVE]

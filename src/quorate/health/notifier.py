@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.health_mutes import read_mutes
+from quorate.doctor.advice import advice_lines
 from quorate.doctor.problems import Kind
 from quorate.health.changes import Announced, Changes, Holds
 from quorate.health.child import Child
@@ -103,7 +104,7 @@ def compose(host: Host, cluster: str, changes: Changes) -> Event:
             [
                 f"{each.severity.upper()}: {each.title} ({each.key})",
                 *(f"  {line}" for line in (*each.evidence.splitlines(), each.meaning)),
-                *(f"      {command}" for command in each.commands),
+                *(f"      {line}" for line in advice_lines(each.commands, each.destructive)),
             ]
         )
         for each in appeared[:MAX_LISTED]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable
 from typing import Any
 
@@ -13,6 +12,7 @@ from lab import Lab, wait_for
 from lab.cluster import wait_writable
 from lab.node import Node
 from tests.lab.cluster.support_pvecm import wait_members
+from tests.support.cluster.doctor_advice import follow_advice
 
 SECONDS = 60.0
 CONF = "/etc/corosync/corosync.conf"
@@ -40,17 +40,6 @@ def wait_for_troubles(node: Node, *codes: str) -> dict[str, dict[str, Any]]:
     return last
 
 
-def carry_out(lab: Lab, node: Node, trouble: dict[str, Any]) -> None:
-    """Do what is advised, where it is advised."""
-    for command in trouble["commands"]:
-        match = re.fullmatch(r"(?:(n\d)# )?(.*)", command)
-        assert match is not None
-        if not match[2].startswith("journalctl"):
-            (lab.node(match[1]) if match[1] else node).run(
-                ["sh", "-c", match[2]], check=False, timeout=SECONDS
-            )
-
-
 @pytest.fixture(autouse=True)
 def announced(allow_warnings: Callable[[str], None]) -> None:
     allow_warnings("corosync")
@@ -69,8 +58,9 @@ def test_corosync_was_stopped(cluster: Lab) -> None:
     trouble = wait_for_troubles(n3, "COROSYNC_STOPPED")["COROSYNC_STOPPED"]
     assert "it was stopped" in trouble["evidence"]
     assert "n3 is not in the membership, and answers over SSH" in look(n1)["NODE_OFFLINE"]["evidence"]
-    carry_out(cluster, n3, trouble)
+    follow_advice(cluster.nodes, n3, [trouble])
     wait_members(n1, "n1", "n2", "n3")
+    wait_for_troubles(n3)
 
 
 def test_a_wrong_authkey(cluster: Lab) -> None:
@@ -79,8 +69,9 @@ def test_a_wrong_authkey(cluster: Lab) -> None:
     assert "is another one than on" in look(n3)["WRONG_KEY"]["evidence"]
     trouble = wait_for_troubles(n1, "WRONG_KEY")["WRONG_KEY"]
     assert "authkey of n3" in trouble["evidence"]
-    carry_out(cluster, n1, trouble)
+    follow_advice(cluster.nodes, n1, [trouble])
     wait_members(n1, "n1", "n2", "n3")
+    wait_for_troubles(n3)
 
 
 def test_a_mistake_in_one_nodes_file_is_mended_by_the_next_start(cluster: Lab) -> None:
@@ -99,7 +90,7 @@ def test_without_the_file_system(cluster: Lab) -> None:
     n3.run(["systemctl", "stop", "pve-cluster"])
     trouble = look(n3)["FILE_SYSTEM_DOWN"]
     assert trouble["evidence"] == "nothing is mounted at /etc/pve"
-    carry_out(cluster, n3, trouble)
+    follow_advice(cluster.nodes, n3, [trouble])
     wait_writable(n3)
     wait_for_troubles(n3)
 
@@ -108,7 +99,7 @@ def test_a_stale_host_key(cluster: Lab) -> None:
     n1 = cluster.node("n1")
     n1.run(["sed", "-i", "s/^n3 ssh-rsa ..../n3 ssh-rsa OLD+/", "/etc/pve/priv/known_hosts"])
     trouble = wait_for_troubles(n1, "STALE_HOST_KEY")["STALE_HOST_KEY"]
-    carry_out(cluster, n1, trouble)
+    follow_advice(cluster.nodes, n1, [trouble])
     wait_for_troubles(n1)
 
 
@@ -131,5 +122,5 @@ def test_a_removed_node_that_runs_after_the_clean_up(cluster: Lab) -> None:
     trouble = wait_for_troubles(n1, "REMOVED_NODE_RUNS")["REMOVED_NODE_RUNS"]
     assert trouble["evidence"].startswith("10.77.0.3 is not in corosync.conf, but sends to this node")
     assert trouble["commands"] == ["10.77.0.3# systemctl disable --now corosync"]
-    n3.run(["systemctl", "disable", "--now", "corosync"])
+    follow_advice(cluster.nodes, n1, [trouble])
     wait_for_troubles(n1)

@@ -102,7 +102,7 @@ def test_fault_is_reported_and_advice_fixes_it(lab, name, allow_warnings):
         return bool(codes) and codes <= set(fault.codes.split())
 
     report = wait_for_report(observer, is_reported, fault.codes)
-    follow_advice(lab, observer, report)
+    follow_advice(lab.nodes, observer, report["troubles"], decide=True)
     if fault.manual:
         faulty.run(["sh", "-c", fault.manual])
     wait_for_report(observer, lambda report: not report["troubles"] and not report["unchecked"], "OK")

@@ -39,7 +39,7 @@ def cure(lab, node, code):
         return code in {trouble["code"] for trouble in report["troubles"]}
 
     report = wait_for_report(node, has_code, code)
-    follow_advice(lab, node, {"troubles": [each for each in report["troubles"] if each["code"] == code]})
+    follow_advice(lab.nodes, node, [each for each in report["troubles"] if each["code"] == code], decide=True)
     wait_for_report(node, lambda report: not report["troubles"] and not report["unchecked"], "OK")
 
 

@@ -5,6 +5,7 @@ import pytest
 from lab.cluster import wait_writable
 from tests.lab.ha.support_health import sh, wait_findings
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE, SERVICE_RESTART
+from tests.support.cluster.doctor_advice import follow_advice
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -31,8 +32,7 @@ def test_changes_lost_to_a_lone_daemon_are_saved_and_reported(laboratories, allo
         for node in majority:
             finding = found[f"CONFIG_REPLACED node/{node.name}"]
             assert "'note'" in finding["evidence"]
-            for command in finding["commands"]:
-                sh(node, command.removeprefix(f"{node.name}# "))
+            follow_advice(majority, node, [finding])
             sh(node, "test ! -e /etc/pve/note")
             assert sh(node, "tar -xOf /root/replaced-* note 2>/dev/null") == "confirmed\n"
         wait_findings(lone, only=True)

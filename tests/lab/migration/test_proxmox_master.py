@@ -8,6 +8,7 @@ from lab.guests.ha import FAILOVER_SECONDS
 from tests.lab.ha.support_ha import NODE_FAILURE, ha_cluster
 from tests.lab.ha.support_health import FINDING_SECONDS, protection, sh, wait_findings
 from tests.lab.migration.support_proxmox import disguise
+from tests.support.cluster.doctor_advice import follow_advice
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -66,7 +67,7 @@ def test_endless_migration_is_reported_and_its_remedy_ends_it(cluster):
     sh(n1, "ha-manager crm-command node-maintenance enable n3")
     finding = wait_findings(n1, "HA_MOVE_FAILING cluster")["HA_MOVE_FAILING cluster"]
     assert "the last to n2" in sh(n1, "ha-manager status")
-    sh(n1, finding["commands"][0].partition("# ")[2])
+    follow_advice(cluster.nodes, n1, [finding])
     cluster.wait_service("vm:102", n1, state="started", node="n1", running=1)
     assert "in a row" not in sh(n1, "ha-manager status")
     sh(n1, "ha-manager crm-command node-maintenance disable n3")
@@ -81,6 +82,5 @@ def test_guest_without_a_rule_is_stranded_and_the_remedy_starts_it(cluster):
     cluster.wait_service("vm:101", n3, state="error", node="n2")
     finding = wait_findings(n3, "HA_SERVICE_ERROR cluster")["HA_SERVICE_ERROR cluster"]
     assert "n3 has a replica" in finding["evidence"]
-    for command in finding["commands"][1:]:
-        sh(n3, command.partition("# ")[2])
+    follow_advice(cluster.nodes, n3, [finding], destroy=True)
     cluster.wait_service("vm:101", n3, state="started", node="n3", running=1)

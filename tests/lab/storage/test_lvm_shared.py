@@ -11,6 +11,7 @@ from lab.handmade import form_by_hand
 from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.storage.support_contract import CASES, Contract
 from tests.lab.storage.support_lvm import Interpreter, sh, speed_up
+from tests.support.cluster.doctor_advice import uncomment
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
@@ -165,7 +166,7 @@ def test_host_never_activates_the_volume_group_on_a_guests_lun(nodes):
     run_in(n2, "storages.activate('san')")
     ((kind, evidence, (command,)),) = troubles(n2)
     assert (kind, "'unknown-root'" in evidence) == ("LVM_GUEST_DISKS", True)
-    sh(n2, command)
+    sh(n2, uncomment(command))
     assert troubles(n1) == troubles(n2) == []
 
 
@@ -238,7 +239,7 @@ def test_old_volumes_lose_their_autoactivation(shared):
         "active on this node but unused: san-vg/vm-101-disk-0",
     ]
     for _, _, (command,) in found:
-        sh(n2, command)
+        sh(n2, uncomment(command))
     assert troubles(n2) == []
     sh(n1, "lvremove -f san-vg")
 

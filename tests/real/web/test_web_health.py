@@ -47,8 +47,9 @@ def page(visitor):
 
 def test_first_screen_links_each_finding_and_the_tree_marks_its_subject(visitor, page):
     mute = {"reason": "being rebuilt", "until": 2_000_000_000, "user": "root@pam"}
+    free = {"command": "pvesm free nas:old", "condition": "nobody needs it", "loses": "that volume"}
     findings = [
-        finding("BACKUP_FAILED", "guest/100", "The last backup failed"),
+        finding("BACKUP_FAILED", "guest/100", "The last backup failed", destructive=[free]),
         finding("STORAGE_INACTIVE", "storage/n2/nas", "The storage is inactive", "warning"),
         finding("BACKUP_NONE", "guest/101", "There is no backup", muted=mute),
     ]
@@ -65,6 +66,10 @@ def test_first_screen_links_each_finding_and_the_tree_marks_its_subject(visitor,
     expect(marked).to_have_text([re.compile(name) for name in ("Datacenter", "shop", "nas")])
     health.get_by_role("button", name="Details").first.click()
     expect(health).to_contain_text("pvesm status")
+    expect(health).to_contain_text("only if nobody needs it. You would lose that volume")
+    expect(health).not_to_contain_text(free["command"])
+    health.get_by_role("button", name="Show the destructive command").click()
+    expect(health).to_contain_text(free["command"])
     look_at(visitor, "health-findings")
     health.get_by_role("link", name="Open backups").first.click()
     expect(page).to_have_url(re.compile("#/guest/qemu/100/backups$"))

@@ -7,15 +7,26 @@ import re
 from collections.abc import Callable
 
 from lab import wait_for
+from quorate.doctor.advice import advice_lines
 
 TIMEOUT = 120.0
 MAX_ROUNDS = 3
 """Advice may be to run the doctor on another node."""
-DIAGNOSTIC = re.compile(r"journalctl|ping|nft list|ip (-brief )?address|pvecm (links|status)")
+DIAGNOSTIC = re.compile(
+    r"(cat|dmesg|du|editor|find|findmnt|fuser|getent|ls|lsblk|lvs|ping|smartctl|corosync-qdevice-tool) "
+    r"|journalctl (-b|--dmesg)|ip (-brief )?address|multipath -ll|apt-mark showhold|dpkg --audit|pvesh get"
+    r"|\S+ ([a-z-]+ )?(status|list|listsnapshot|config|groupconfig|info|plan|log|lost|ls-new)( |$)"
+    r"|pvecm (links|doctor)|ha-manager what-if|pve-firewall localnet|ceph health|.* --(dry-run|plan|simulate)"
+)
+"""Commands that repair nothing by themselves. They may fail, since they show the fault."""
+_DATA = (
+    r"find /var/lib/vz /srv /mnt/shared -xdev \( -name 'vm-*' -o -name 'base-*' -o -name 'subvol-*'"
+    r" -o -name 'vzdump-*' -o -path '*/snapshots/*' \) -prune -printf '%i/%s/%T@ %p\n'"
+)
 
 
-def run_doctor(node):
-    done = node.run(["pvecm", "doctor", "--output-format", "json"], check=False, timeout=TIMEOUT)
+def run_doctor(node, *options):
+    done = node.run(["pvecm", "doctor", "--output-format", "json", *options], check=False, timeout=TIMEOUT)
     assert done.returncode in (0, 1, 2, 3), done.stderr
     report = json.loads(done.stdout)
     # Links are slow on a machine that others keep busy
@@ -37,14 +48,50 @@ def wait_for_report(node, accept: Callable[[dict], bool], what):
     return reports[-1]
 
 
-def follow_advice(lab, node, report, rounds=MAX_ROUNDS):
-    """Run every command that changes something, on the node that it is meant for."""
-    assert rounds, "the advice goes in circles"
-    for trouble in report["troubles"]:
-        for line in trouble["commands"]:
-            name, command = re.fullmatch(r"(?:(n\d)# )?(.*)", line).groups()
-            target = lab.node(name) if name else node
+def follow_advice(nodes, node, findings, *, decide=False, destroy=False, loses=(), values=None):
+    """Type the advice that ``node`` has printed, and require that no volume or backup is gone but ``loses``.
+
+    ``decide``: also type each finding's first command that is commented out, with ``values`` for its words in
+    capitals. ``destroy``: also type the destructive ones. Return the output.
+    """
+    before, output = _stored_data(nodes), []
+
+    def type_lines(here, finding, rounds):
+        assert rounds, "the advice goes in circles"
+        lines, is_undecided = advice_lines(finding["commands"], finding["destructive"]), decide
+        for line in lines + [each["command"] for each in finding["destructive"] if destroy]:
+            name, command = re.fullmatch(r"(?:(\S+)# )?(.*)", line).groups()
+            (target,) = (each for each in nodes if (name or here.name) in (each.name, each.address()))
+            if is_undecided and line in finding["commands"] and command.startswith("#"):
+                command, is_undecided = uncomment(command, values), False
             if command == "pvecm doctor":
-                follow_advice(lab, target, run_doctor(target), rounds - 1)
-            elif not DIAGNOSTIC.match(command):
-                target.run(["sh", "-c", command], timeout=TIMEOUT)
+                for each in run_doctor(target)["troubles"]:
+                    type_lines(target, each, rounds - 1)
+            elif not command.startswith("editor "):
+                done = target.run(["bash", "-c", command], check=False, timeout=TIMEOUT)
+                output.append(done.stdout + done.stderr)
+                assert done.returncode == 0 or DIAGNOSTIC.match(command), f"{line}\n{output[-1]}"
+
+    for finding in findings:
+        type_lines(node, finding, MAX_ROUNDS)
+    after = _stored_data(nodes)
+    gone = [path for path, file in before.items() if path not in after and file not in after.values()]
+    assert sorted(path.rpartition("/")[2] for path in gone) == sorted(loses)
+    return "".join(output)
+
+
+def uncomment(command, values=None):
+    """Return what an administrator types who has made the decision that a command asks for."""
+    for word, value in (values or {}).items():
+        command = command.replace(word, value)
+    return re.sub(r"^# .*?: ", "", command)
+
+
+def _stored_data(nodes):
+    """Map each volume and backup on a file storage to an identity that survives a rename."""
+    return {
+        f"{node.name}:{line.partition(' ')[2]}": (node.name, line.partition(" ")[0])
+        for node in nodes
+        if node.is_on
+        for line in node.run(["sh", "-c", _DATA], check=False).stdout.splitlines()
+    }

@@ -116,7 +116,7 @@ TABLE = {
         with_n2(MOVED),
         Kind.DEAD_ADDRESS,
         "lists 10.0.0.102 for n2",
-        "n2# systemctl restart pve-cluster",
+        "/etc/hosts && systemctl restart pve-cluster",
     ),
     "a member has lost a configured address": (
         with_n2(replace(MOVED, link_addresses=["10.0.0.102", "10.0.0.2"])),
@@ -163,7 +163,7 @@ TABLE = {
         with_n2(replace(N2, has_certificate=False), removed={"db": N2}, renames={"db": "n2"}),
         Kind.UNFINISHED_RENAME,
         "/etc/pve/nodes/db",
-        "n2# pvecm node rename db n2  # only if n2 was called db, and no rename is running",
+        "n2# # if n2 was called db, and no rename is running: pvecm node rename db n2",
     ),
     "an interrupted readdress": (
         changed(readdress=Readdress(node="n3", link=0, address="10.0.0.103", description="not finished")),
@@ -273,13 +273,13 @@ TABLE = {
         changed(unfinished_join="a join that was cut off left 'config.db.pre-join'"),
         Kind.HALF_JOINED,
         "config.db.pre-join",
-        "pvecm add 10.0.0.2 --force  # replaces all that this node has in /etc/pve",
+        "pvecm add 10.0.0.2 --force",
     ),
     "a node that never came": (
         changed(others={"n2": N2, "n3": replace(GONE, has_certificate=False)}),
         Kind.HALF_JOINED,
         "n3 stands in corosync.conf, but was never a complete member",
-        "pvecm delnode n3  # unless it is joining right now",
+        "pvecm delnode n3",
     ),
     "a member without certificate": (
         changed(has_certificate=False),
@@ -333,7 +333,7 @@ TABLE = {
         changed(quorum=NO_QUORUM, others={"n2": replace(GONE), "n3": GONE}),
         Kind.NO_QUORUM,
         "1 of 3 votes are present, 2 are needed; offline: n2, n3.\nStart n2, n3, or fix the network to them",
-        "pvecm expected 1  # only if n2, n3 are off and stay off",
+        "pvecm expected 1",
     ),
     "expected_votes of one node": (
         changed(split_risk="with 'expected_votes: 1' 1 of 3 votes are enough for quorum"),
@@ -435,7 +435,7 @@ TABLE = {
         changed(stuck=["/mnt/pve/nas"]),
         Kind.STUCK_MOUNT,
         "/mnt/pve/nas does not answer",
-        "umount -f -l /mnt/pve/nas  # only if its server stays away: what was not written yet is lost",
+        "umount -f -l /mnt/pve/nas",
     ),
     "a removed node alive": (
         changed(removed={"n4": replace(N2, address="10.0.0.4")}),
@@ -500,7 +500,9 @@ def test_a_trouble_is_recognised_alone(name: str) -> None:
     found = troubles(facts)
     assert [trouble.kind for trouble in found] == [kind]
     assert evidence in found[0].evidence
-    assert command in found[0].commands
+    assert any(
+        command in line for line in (*found[0].commands, *(each.command for each in found[0].destructive))
+    )
 
 
 def test_the_table_has_every_trouble() -> None:
@@ -604,21 +606,17 @@ def test_with_all_nodes_there_fewer_votes_need_no_condition() -> None:
     assert found.commands == ("pvecm status", "pvecm expected 3")
 
 
-def test_no_command_lowers_the_votes_or_deletes_without_its_condition() -> None:
-    """Whoever copies a command in the night takes the condition with it."""
-    risky = re.compile(r"pvecm (expected|add|delnode (?!.*--plan))|umount")
-    commands = [
-        command for facts, *_ in TABLE.values() for each in troubles(facts) for command in each.commands
-    ]
-    found = [command for command in commands if risky.search(command)]
-    assert len(found) > 3
-    assert [command for command in found if "  # " not in command] == []
+def test_lowering_the_votes_is_destructive_while_a_node_is_missing() -> None:
+    (found,) = troubles(TABLE["no quorum, in votes"][0])
+    assert found.commands == ("pvecm links",)
+    assert found.destructive[0][:2] == ("pvecm expected 1", "n2, n3 are off and stay off")
 
 
 def test_two_parts_with_quorum_are_not_joined_unawares() -> None:
     """Each has a key of its own, and has written."""
     (found,) = troubles(changed(others={"n2": N2, "n3": other(N3, key="other", quorate=True)}))
-    assert found.commands[-1].startswith("n3# systemctl restart corosync  # both have quorum")
+    assert found.commands == ("pvecm status", "n3# pvecm status")
+    assert found.destructive[-1].command == "n3# systemctl restart corosync"
 
 
 def test_a_node_that_may_be_online_is_not_to_be_removed() -> None:

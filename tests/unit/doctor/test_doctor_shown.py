@@ -67,7 +67,9 @@ def test_each_trouble_has_evidence_meaning_and_commands(
         "  Whatever touches it waits until its server is back, guests and backups",
         "  included.",
         "      findmnt /mnt/nas",
-        "      umount -f -l /mnt/nas  # only if its server stays away: what was not written yet is lost",
+        "      # DESTRUCTIVE, only if its server stays away.",
+        "      # You would lose what was not written yet:",
+        "      #   umount -f -l /mnt/nas",
     ]
     assert main(["doctor", "--output-format", "json"], Settings(root=tmp_path)) == 1
     data = json.loads(capsys.readouterr().out)

@@ -105,6 +105,6 @@ def test_stranded_guest_is_sent_to_its_replica_only_while_a_node_is_down(world, 
         cluster.view.members["n1"] = is_online
         (trouble,) = ha_stranded.stranded_guests(world.store, cluster.view)
         assert "n3 has a replica that is 10 min old" in trouble.evidence
-        assert trouble.commands[2].endswith(f" /etc/pve/nodes/{target}/qemu-server/101.conf")
+        assert f" /etc/pve/nodes/{target}/qemu-server/101.conf " in trouble.destructive[0].command
     replicas.append(replace(replicas[0], node="n2"))
     assert ha_stranded.stranded_guests(world.store, cluster.view) == []

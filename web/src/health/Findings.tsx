@@ -16,6 +16,7 @@ import { Failure } from "../shared/Failure";
 import { lazy } from "../shared/lazy";
 import { Section } from "../shared/Section";
 import { useSubmit } from "../shared/useSubmit";
+import { Advice } from "./Advice";
 import { Signed } from "./Sign";
 
 const MuteDialog = lazy(() => import("./MuteDialog"));
@@ -85,7 +86,7 @@ function FindingRow({ finding, guests, onMute }: { finding: Finding; guests: Gue
         {isOpen && (
           <div className="q-finding-details">
             <p>{finding.meaning}</p>
-            {finding.commands.length > 0 && <pre className="q-log">{finding.commands.join("\n")}</pre>}
+            <Advice finding={finding} />
             <Failure failure={unmuting.failure} title="The finding could not be unmuted" />
             <div className="q-finding">
               <span className="q-subtle">

@@ -6,6 +6,7 @@ import { useState, type ReactElement } from "react";
 import { get } from "../api/client";
 import { asFailure, type ApiFailure } from "../api/failure";
 import type { ResultOf } from "../api/operations";
+import { Advice } from "../health/Advice";
 import { Failure } from "../shared/Failure";
 
 type Findings = ResultOf<"GET", "/nodes/{node}/doctor">;
@@ -44,7 +45,7 @@ export function Doctor({ node }: { node: string }): ReactElement {
           >
             <p>{trouble.evidence}</p>
             <p>{trouble.meaning}</p>
-            <pre className="q-mono">{trouble.commands.join("\n")}</pre>
+            <Advice finding={trouble} />
           </Alert>
         ))}
         {findings?.unchecked.map((text) => (

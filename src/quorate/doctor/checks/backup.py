@@ -20,6 +20,7 @@ from quorate.cfs.state import cluster_state_of
 from quorate.config.backup import owners
 from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.local import BACKUP_LOCK
@@ -30,11 +31,11 @@ def check_backups(host: Host) -> list[Trouble]:
     """Return the problems of backup jobs and locks. Raises CfsError, BackupError."""
     jobs = {name: job for name, job in read_jobs(host.cfs).items() if job.enabled}
     troubles = [
-        Trouble(Kind.BACKUP_JOB_INVALID, warning, (f"edit {DEFAULTS_FILE}",))
+        Trouble(Kind.BACKUP_JOB_INVALID, warning, (f"editor {DEFAULTS_FILE}",))
         for warning in Options.load(host.settings, {}).warnings
     ]
     troubles += [
-        Trouble(Kind.BACKUP_JOB_INVALID, f"jobs.cfg: {problem}", ("edit /etc/pve/jobs.cfg",), CLUSTER)
+        Trouble(Kind.BACKUP_JOB_INVALID, f"jobs.cfg: {problem}", ("editor /etc/pve/jobs.cfg",), CLUSTER)
         for problem in hidden_job_problems(host.cfs)
         if not any(problem in job.problems for job in jobs.values())
     ]
@@ -59,7 +60,10 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
     units, nodes = set(), {node.lower() for node in (host.node, *host.cfs.members().nodes)}
     for name, job in jobs.items():
         node = job.values.get("node", host.node)
-        unbind = (f"pvesh set /cluster/backup/{name} --delete node",)
+        unbind = (
+            f"pvesh get /cluster/backup/{name}",
+            manual("to back up and prune on all nodes", f"pvesh set /cluster/backup/{name} --delete node"),
+        )
         if node.lower() not in nodes:
             evidence = f"job '{name}' never runs: its node '{node}' is not in the cluster"
             yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, unbind, f"job/{name}")
@@ -123,7 +127,7 @@ def _stale_locks(host: Host) -> Iterator[Trouble]:
         is_locked = guest.node == host.node and state.properties.get(vmid, {}).get("lock") == "backup"
         if is_locked and not _is_held(host, BACKUP_LOCK):
             evidence = f"guest {vmid} has 'lock: backup', but no backup is running on node '{host.node}'"
-            unlock = f"{TOOLS[guest.kind]} unlock {vmid}  # if it is still locked then"
+            unlock = manual("if it still has that lock", f"{TOOLS[guest.kind]} unlock {vmid}")
             yield Trouble(Kind.BACKUP_INTERRUPTED, evidence, ("vzdump --stop", unlock), f"guest/{vmid}")
 
 
@@ -143,11 +147,18 @@ def _damaged_owners(host: Host) -> Iterator[Trouble]:
         if guest.node == host.node and owners.DAMAGED in read_periods(host.cfs, vmid):
             path = f"/etc/pve/{owners.owners_path(vmid)}"
             commands = (
-                f"pvesm list STORAGE --content backup --vmid {vmid}",
-                f"rm {path}  # after moving away the backups of former guests with this ID",
+                "pvesm status --content backup",
+                manual("for each of them", f"pvesm list STORAGE --content backup --vmid {vmid}"),
+            )
+            forget = Destructive(
+                f"rm {path}",
+                "the backups of former guests with this ID are moved away",
+                "the record that keeps this guest's users from restoring those",
             )
             evidence = f"guest {vmid}: '{path}' cannot be parsed"
-            yield Trouble(Kind.BACKUP_OWNERS_DAMAGED, evidence, commands, f"guest/{vmid}")
+            yield Trouble(
+                Kind.BACKUP_OWNERS_DAMAGED, evidence, commands, f"guest/{vmid}", destructive=(forget,)
+            )
 
 
 def _is_held(host: Host, lock: str) -> bool:

@@ -10,6 +10,7 @@ from quorate.base.process.commands import COMMAND_PATH
 from quorate.ceph.connection import Ceph, CephError
 from quorate.ceph.inventory import local_daemons
 from quorate.ceph.monitor_addresses import monitor_address
+from quorate.doctor.advice import Destructive
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
@@ -39,11 +40,15 @@ def diagnose(host: Host) -> list[Trouble]:
     for name in local_daemons(host.settings, "mon"):
         address = monitor_address(conf, name)
         if is_ip(address) and not host.has_address(address):
-            recreate = (
-                f"pveceph mon destroy {name}  # if the address is gone for good",
-                "pveceph mon create",
+            recreate = Destructive(
+                f"pveceph mon destroy {name} && pveceph mon create",
+                "the address is gone for good, and the other monitors have quorum",
+                "this monitor's copy of Ceph's maps and keys",
             )
-            troubles.append(Trouble(Kind.CEPH_MONITOR_ADDRESS, f"monitor '{name}' needs {address}", recreate))
+            evidence = f"monitor '{name}' needs {address}"
+            troubles.append(
+                Trouble(Kind.CEPH_MONITOR_ADDRESS, evidence, ("ip -brief address",), destructive=(recreate,))
+            )
     if shutil.which("ceph", path=COMMAND_PATH) is None:
         return troubles  # a node that takes no part in Ceph
     try:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from quorate.config.guest import DIRECTORIES, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.checks.starts import start_troubles
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
@@ -23,7 +24,17 @@ def check_containers(host: Host) -> list[Trouble]:
     sections = dict(local_configs(host))
     running = running_containers(host.settings)
     troubles = [
-        Trouble(Kind.CT_STRAY, f"CT {vmid}", (f"pct stop {vmid} --skiplock 1",), f"guest/{vmid}")
+        Trouble(
+            Kind.CT_STRAY,
+            f"CT {vmid}",
+            (f"find /etc/pve/nodes -name {vmid}.conf",),
+            f"guest/{vmid}",
+            destructive=(
+                Destructive(
+                    f"pct stop {vmid} --skiplock 1", "its config is not to come back", "what it has not saved"
+                ),
+            ),
+        )
         for vmid in sorted(running - sections.keys())
     ]
     sections = {vmid: each for vmid, each in sections.items() if not is_true(each.values.get("template"))}
@@ -62,8 +73,8 @@ def _shared_ids(host: Host, maps: list[IdMap]) -> Iterator[Trouble]:
             if user not in ("root", "0") and any(
                 r.host <= last and first < r.host + r.length for r in ranges
             ):
-                command = (
-                    f"usermod --del-sub{kind}ids {first}-{last} {user}  # unless it runs rootless containers"
+                command = manual(
+                    "unless it runs rootless containers", f"usermod --del-sub{kind}ids {first}-{last} {user}"
                 )
                 yield Trouble(Kind.CT_SHARED_IDS, f"/etc/sub{kind}id: {user}:{start}:{length}", (command,))
 

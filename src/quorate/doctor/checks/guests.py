@@ -7,6 +7,7 @@ from collections.abc import Container, Iterator, Mapping
 
 from quorate.backup.advice import backup_command
 from quorate.config.backup.status import target_of
+from quorate.doctor.advice import manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
 from quorate.protection.assessment import Assessment, assess
@@ -44,5 +45,7 @@ def guest_troubles(
 def _backup_commands(code: str, vmid: int, node: str, target: str, volid: object) -> tuple[str, ...]:
     if code.startswith("RESTORE_TEST_") and volid:
         return "pvenode task list --typefilter restoretest", f"pvesm test-restore {shlex.quote(str(volid))}"
-    again = backup_command(vmid, target) if target else backup_command(vmid)
+    if code == Kind.BACKUP_JOB_INVALID.name:  # a backup by hand does not repair the job
+        return "pvesh get /cluster/backup", f"{node}# pvesm status"
+    again = backup_command(vmid, target) if target else manual("with its storage", backup_command(vmid))
     return f"{node}# pvenode task list --typefilter vzdump", f"{node}# {again}"

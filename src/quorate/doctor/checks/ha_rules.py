@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.config.availability.ha_state import ManagerStatus, Service
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.ha.engine.placement.older_nodes import unsupported_settings
@@ -73,11 +74,13 @@ def _config(facts: HaFacts) -> Iterator[Trouble]:
 def _resets(facts: HaFacts) -> Iterator[Trouble]:
     for node, reset in sorted(facts.resets.items()):
         if reset.is_recent(facts.view.wall_time):
-            commands = (
-                f"{node}# journalctl -b -1 -u corosync -u pve-ha-lrm -u pve-ha-crm -u watchdog-mux",
-                f"rm /etc/pve/nodes/{node}/last_reset  # once the cause is fixed, to clear this warning",
+            commands = (f"{node}# journalctl -b -1 -u corosync -u pve-ha-lrm -u pve-ha-crm -u watchdog-mux",)
+            clear = Destructive(
+                f"rm /etc/pve/nodes/{node}/last_reset", "the cause is fixed", "the record of this reset"
             )
-            yield Trouble(Kind.HA_WATCHDOG_RESET, reset.describe(node), commands, f"node/{node}")
+            yield Trouble(
+                Kind.HA_WATCHDOG_RESET, reset.describe(node), commands, f"node/{node}", destructive=(clear,)
+            )
 
 
 def _master(facts: HaFacts) -> Iterator[Trouble]:
@@ -122,10 +125,8 @@ def _errors(facts: HaFacts) -> Iterator[Trouble]:
     }
     if failed:
         sid = min(failed)
-        commands = (
-            f"ha-manager set {sid} --state disabled --wait",
-            f"ha-manager set {sid} --state started  # after fixing the cause",
-        )
+        retry = f"ha-manager set {sid} --state disabled --wait && ha-manager set {sid} --state started"
+        commands = ("ha-manager status --verbose", manual("after fixing the cause", retry))
         yield Trouble(Kind.HA_SERVICE_ERROR, _describe(failed), commands, CLUSTER)
 
 
@@ -217,7 +218,7 @@ def _quorum_at_risk(facts: HaFacts) -> Iterator[Trouble]:
     if lines:
         commands = _previews(list(lines)[:1])
         if len(facts.view.members) == 2 and all(facts.view.members.values()):
-            commands += ("pvecm qdevice setup ADDRESS  # unless there is a QDevice already",)
+            commands += (manual("unless there is a QDevice already", "pvecm qdevice setup ADDRESS"),)
         yield Trouble(Kind.HA_QUORUM_AT_RISK, _lines(lines.values()), commands)
 
 
@@ -236,7 +237,7 @@ def _power_fencing(facts: HaFacts) -> Iterator[Trouble]:
 
 def _disarmed(facts: HaFacts) -> Iterator[Trouble]:
     if (disarm := facts.manager.disarm) is not None:
-        command = "ha-manager crm-command arm-ha  # once the work is done"
+        command = manual("once the work is done", "ha-manager crm-command arm-ha")
         yield Trouble(
             Kind.HA_DISARMED, f"HA is {disarm.state}, with resource mode {disarm.mode}", (command,), CLUSTER
         )
@@ -250,7 +251,7 @@ def _maintenance(facts: HaFacts) -> Iterator[Trouble]:
                 if node in facts.drained
                 else "ha-manager crm-command node-maintenance disable"
             )
-            command = f"{end} {node}  # once the work is done"
+            command = manual("once the work is done", f"{end} {node}")
             yield Trouble(
                 Kind.HA_MAINTENANCE, f"{node} is online, but still in maintenance", (command,), f"node/{node}"
             )

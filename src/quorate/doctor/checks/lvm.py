@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,6 +14,7 @@ from typing import Final
 
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.storage import Storage
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.hostsetup.lvm_filter import DEVICE_KINDS, GUEST_LUN_DIRECTORY, find_setting
 from quorate.node.host import Host
@@ -40,7 +42,7 @@ _EXAMPLES: Final = {
     "lvmthin": ("/dev/vg/vm-100-disk-0", "/dev/dm-9"),
 }
 """By storage type, two names of one guest's disk."""
-_NO_TASKS: Final = "while no node runs a task on this storage"
+_NO_TASKS: Final = "no node runs a task on this storage"
 _ZFS_SCAN: Final = "/etc/systemd/system/zfs-import.target.wants/zfs-import-scan.service"
 
 
@@ -51,8 +53,8 @@ def check_lvm(host: Host) -> list[Trouble]:
     found = []
     if kinds and host.settings.at(_ZFS_SCAN).is_symlink():
         evidence = "zfs-import-scan.service imports every ZFS pool that it finds at boot, also a guest's"
-        disable = (
-            "systemctl disable zfs-import-scan.service  # if the host's own pools are in its zpool.cache"
+        disable = manual(
+            "if the host's own pools are in its zpool.cache", "systemctl disable zfs-import-scan.service"
         )
         found.append(Trouble(Kind.LVM_GUEST_DISKS, evidence, (disable,)))
     if not kinds or shutil.which("lvmconfig", path=COMMAND_PATH) is None:
@@ -141,7 +143,9 @@ def _active_guest_groups(host: Host) -> Iterator[Trouble]:
                 name = (holder / "dm/name").read_text().strip()
                 evidence = f"the logical volume '{name}' on /dev/{holder.parent.parent.name} is active"
                 yield Trouble(
-                    Kind.LVM_GUEST_DISKS, evidence, (f"dmsetup remove {name}  # if it is a guest's",)
+                    Kind.LVM_GUEST_DISKS,
+                    evidence,
+                    (manual("if it is a guest's", f"dmsetup remove {shlex.quote(name)}"),),
                 )
 
 
@@ -160,7 +164,9 @@ def _group_problems(
     if group.is_shared():
         if automatic := [group.full_name(each.name) for each in disks if each.autoactivation]:
             select = 'lv_name=~"^(snap_)?vm-[0-9]+-"'
-            command = f"lvchange --setautoactivation n --select '{select}' {group.name}  # {_NO_TASKS}"
+            command = manual(
+                f"while {_NO_TASKS}", f"lvchange --setautoactivation n --select '{select}' {group.name}"
+            )
             yield Trouble(Kind.LVM_SHARED_ACTIVE, f"activated at boot: {_some(automatic)}", (command,))
         idle = [each.name for each in disks if group.is_mapped(each.name) and not each.is_open]
         if names := [group.full_name(name) for name in idle]:
@@ -173,10 +179,11 @@ def _group_problems(
             full_name, worker = group.full_name(name), worker_host(each)
             if group.is_shared() and worker != os.uname().nodename and _is_member(group.host, worker):
                 continue  # that node knows whether it is still at work
-            wipe = f"lvchange -aly {full_name} && blkdiscard --force --zeroout {group.path(name)}"
-            remove = f"lvremove -f {full_name}  # {_NO_TASKS}"
-            commands = (f"{wipe}  # {_NO_TASKS}", remove) if storage.options.get("saferemove") else (remove,)
-            yield Trouble(Kind.LVM_LEFTOVER, f"'{full_name}' takes {each.size >> 20} MiB", commands)
+            wipe = f"lvchange -aly {full_name} && blkdiscard --force --zeroout {group.path(name)} && "
+            wipe = wipe if storage.options.get("saferemove") else ""
+            remove = Destructive(f"{wipe}lvremove -f {full_name}", _NO_TASKS, f"all data on '{full_name}'")
+            evidence = f"'{full_name}' takes {each.size >> 20} MiB"
+            yield Trouble(Kind.LVM_LEFTOVER, evidence, (f"lvs {full_name}",), destructive=(remove,))
 
 
 def _pending_problems(group: VolumeGroup, pool: str) -> Iterator[Trouble]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -10,6 +11,7 @@ from typing import Final
 from quorate.cfs.client import Guest
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
+from quorate.doctor.advice import Destructive
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.lost_writes import find_left
@@ -85,8 +87,15 @@ def _trouble(
             Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,), subject
         )
     where = f"is on node '{guest.node}'" if guest else "does not exist"
-    command = f"pvesm free {volid}  # if no other host uses this storage's data, and nothing needs the volume"
-    return Trouble(Kind.VOLUME_UNUSED, f"'{volid}': guest {owner} {where}", (command,), subject)
+    free = Destructive(
+        f"pvesm free {shlex.quote(volid)}",
+        "no other host uses this storage's data, and nothing needs the volume",
+        f"all data on '{volid}'",
+    )
+    listing = f"pvesm list {volid.partition(':')[0]} --vmid {owner}"
+    return Trouble(
+        Kind.VOLUME_UNUSED, f"'{volid}': guest {owner} {where}", (listing,), subject, destructive=(free,)
+    )
 
 
 def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:

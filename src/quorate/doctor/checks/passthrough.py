@@ -11,6 +11,7 @@ from contextlib import suppress
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.config.mappings import Kind, MappingError
+from quorate.doctor.advice import Destructive
 from quorate.doctor.checks.vms import local_configs
 from quorate.doctor.problems import CLUSTER, Kind as TroubleKind, Trouble
 from quorate.guests.core.errors import GuestError
@@ -82,7 +83,15 @@ def _vm_troubles(host: Host) -> Iterator[Trouble]:
         conf = file.current.values
         if not is_true(conf.get("template")):
             for key, problem in preview_devices(host, vmid, conf)[1].items():
-                remove = f"qm set {vmid} --delete {key}  # only if the guest can do without it"
+                remove = Destructive(
+                    f"qm set {vmid} --delete {key}",
+                    "the guest can do without it",
+                    f"the device '{key}' of VM {vmid}",
+                )
                 yield Trouble(
-                    TroubleKind.PASSTHROUGH_UNAVAILABLE, f"VM {vmid}: {problem}", (remove,), f"guest/{vmid}"
+                    TroubleKind.PASSTHROUGH_UNAVAILABLE,
+                    f"VM {vmid}: {problem}",
+                    (f"qm config {vmid}",),
+                    f"guest/{vmid}",
+                    destructive=(remove,),
                 )

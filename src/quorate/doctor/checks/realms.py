@@ -13,6 +13,7 @@ from quorate.access.ldap.servers import SERVER_KEYS, is_address, parse_endpoint
 from quorate.access.store import DOMAINS
 from quorate.access.webauthn.party import SETUP, WebAuthnError
 from quorate.config.lines import decode
+from quorate.doctor.advice import manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 from quorate.realmsync.ambiguous import read_ambiguous
@@ -30,7 +31,7 @@ def check_realms(host: Host) -> list[Trouble]:
     exposed = [trouble for realm in directories for trouble in _exposure(realm)]
     for name, realm in realms.items():
         if realm.type == "openid" and realm.options.get("issuer-url", "").lower().startswith("http://"):
-            commands = (f"pveum realm modify {name} --issuer-url https://...",)
+            commands = (manual("with its https address", f"pveum realm modify {name} --issuer-url URL"),)
             exposed.append(
                 Trouble(Kind.REALM_INSECURE, f"realm '{name}' connects without encryption", commands, CLUSTER)
             )
@@ -56,11 +57,12 @@ def _invalid_servers(realm: LdapRealm) -> Iterator[Trouble]:
     for key in SERVER_KEYS:
         if not (server := realm.get(key)) or is_address(server):
             continue
-        arguments = "ADDRESS"
+        modify = f"pveum realm modify {realm.name} --{key}"
+        command = manual("with its host name", f"{modify} ADDRESS --check-connection 1")
         with suppress(LdapError):
             if is_address((endpoint := parse_endpoint(realm, server)).host):
                 arguments = f"{endpoint.host} --port {endpoint.port} --mode {endpoint.mode}"
-        command = f"pveum realm modify {realm.name} --{key} {arguments} --check-connection 1"
+                command = f"{modify} {arguments} --check-connection 1"
         yield Trouble(
             Kind.REALM_SERVER_INVALID, f"realm '{realm.name}' has {key} '{server}'", (command,), CLUSTER
         )
@@ -69,7 +71,9 @@ def _invalid_servers(realm: LdapRealm) -> Iterator[Trouble]:
 def _ambiguous_names(host: Host, realm: str) -> Iterator[Trouble]:
     if names := read_ambiguous(host.cfs, realm):
         evidence = f"the last sync of realm '{realm}' found several entries for {', '.join(names)}"
-        command = f"pveum realm sync {realm} --scope both  # after renaming or filtering out the duplicates"
+        command = manual(
+            "after renaming or filtering out the duplicates", f"pveum realm sync {realm} --scope both"
+        )
         yield Trouble(Kind.REALM_NAME_AMBIGUOUS, evidence, (command,), CLUSTER)
 
 
@@ -93,6 +97,8 @@ def _unusable_keys(host: Host) -> Iterator[Trouble]:
         if any(factors.credentials(user) for user in factors.users()):
             factor_store.read_party(host.settings)
     except WebAuthnError as err:
-        yield Trouble(Kind.SECOND_FACTORS_UNUSABLE, str(err), (SETUP,), CLUSTER)
+        yield Trouble(
+            Kind.SECOND_FACTORS_UNUSABLE, str(err), (manual("with the keys' domain", SETUP),), CLUSTER
+        )
     except FactorError as err:
         yield Trouble(Kind.SECOND_FACTORS_UNUSABLE, str(err), ("editor /etc/pve/priv/tfa.cfg",), CLUSTER)

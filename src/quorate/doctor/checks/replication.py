@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
 from quorate.config.replication import FILE, file_problems
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.jobs import read_file, read_jobs
@@ -42,7 +44,7 @@ def check_replication(host: Host) -> list[Trouble]:
         Trouble(
             Kind.REPLICATION_ORPHANED,
             f"guest {job.guest} of job {job.id} does not exist",
-            (f"pvesr delete {job.id}",),
+            (f"pvesr delete {job.id} --keep",),
             f"guest/{job.guest}",
         )
         for job in jobs
@@ -54,7 +56,10 @@ def check_replication(host: Host) -> list[Trouble]:
             evidence = f"the target '{job.target}' of job {job.id} is not a member of the cluster"
             troubles.append(
                 Trouble(
-                    Kind.REPLICATION_ORPHANED, evidence, (f"pvesr delete {job.id}",), f"guest/{job.guest}"
+                    Kind.REPLICATION_ORPHANED,
+                    evidence,
+                    (f"pvesr delete {job.id} --keep",),
+                    f"guest/{job.guest}",
                 )
             )
         else:
@@ -120,26 +125,23 @@ def check_lost_writes(host: Host) -> list[Trouble]:
 
     Raises CfsError.
     """
-    return [
-        Trouble(
-            Kind.REPLICA_LOST_WRITES,
-            f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated"
-            + _expiry_text(host, disk.volid),
-            _lost_commands(host, disk),
-            f"guest/{disk.guest}",
-        )
-        for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())
-    ]
+    return [_lost_trouble(host, disk) for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())]
 
 
-def _lost_commands(host: Host, disk: LostDisk) -> tuple[str, ...]:
-    guest = host.cfs.guests().get(disk.guest)
-    choice = "" if guest is not None and guest.node == host.node else " --vmid ID  # a guest on this node"
-    rescue = f"pvesr rescue {disk.volid}{choice}"
-    if LOST_COPY.search(disk.volid):
-        return rescue, f"pvesm free {disk.volid}  # if they are not needed"
-    # By the time that somebody reads this, a run may have made that volume the replica
-    return rescue, "pvesr lost  # if they are not needed, 'pvesm free' what it lists"
+def _lost_trouble(host: Host, disk: LostDisk) -> Trouble:
+    guest, rescue = host.cfs.guests().get(disk.guest), f"pvesr rescue {shlex.quote(disk.volid)}"
+    if guest is None or guest.node != host.node:
+        rescue = manual("to attach it to a guest on this node", f"{rescue} --vmid VMID")
+    writes = f"writes of guest {disk.guest} that were never replicated"
+    free = Destructive(f"pvesm free {shlex.quote(disk.volid)}", "nobody needs them", f"the {writes}")
+    return Trouble(
+        Kind.REPLICA_LOST_WRITES,
+        f"'{disk.volid}' has {writes}{_expiry_text(host, disk.volid)}",
+        ("pvesr lost", rescue),
+        f"guest/{disk.guest}",
+        # By the time that somebody reads this, a run may have made any other volume the replica
+        destructive=(free,) if LOST_COPY.search(disk.volid) else (),
+    )
 
 
 def _expiry_text(host: Host, volid: str) -> str:
@@ -158,9 +160,18 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
         )
     if not plan.is_active(job):
         if replica and now - replica.time > plan.DAY:
-            commands = (f"pvesr enable {job.id}", f"pvesr delete {job.id}  # if the replica is not needed")
+            commands: tuple[str, ...] = (f"pvesr enable {job.id}",)
+            delete = Destructive(
+                f"pvesr delete {job.id}",
+                "the job is not needed",
+                f"the replica of guest {job.guest} on {job.target}",
+            )
             yield Trouble(
-                Kind.REPLICA_OUTDATED, f"job {job.id} is disabled, and {copy}", commands, f"guest/{job.guest}"
+                Kind.REPLICA_OUTDATED,
+                f"job {job.id} is disabled, and {copy}",
+                commands,
+                f"guest/{job.guest}",
+                destructive=(delete,),
             )
     elif state.error:
         evidence = f"job {job.id} to '{job.target}': {state.error.splitlines()[0]}; {copy}"

@@ -15,6 +15,7 @@ from quorate.config.companion.names import COMPANIONS, DATACENTER, JOBS, REPLICA
 from quorate.config.companion.pair import Layout, Pair
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode, is_comment
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 from quorate.schema import PropertyString
@@ -40,9 +41,7 @@ def check_shared_settings(host: Host) -> list[Trouble]:
         if old and path == DATACENTER and pair.content() != (pair.shared or b""):
             own = "; ".join(options.split(decode(pair.content()), "")[1].splitlines())
             evidence = f"the older quorate on {old} does not read {COMPANIONS[path]} ({own})"
-            troubles.append(
-                Trouble(Kind.SETTING_DISCARDED, evidence, (f"upgrade quorate on {old}",), CLUSTER)
-            )
+            troubles.append(Trouble(Kind.SETTING_DISCARDED, evidence, ("pvecm upgrade plan",), CLUSTER))
     return troubles
 
 
@@ -99,14 +98,19 @@ def _suspended(pair: Pair) -> Iterator[Trouble]:
     for section in () if path == DATACENTER else sections.parse(path, decode(pair.content())):
         for line in section.values.lines:
             if suspension.is_suspended(section.values, line):
-                setting = suspension.suspended_text(line)
-                commands = (
-                    f"{_SET[path]}{shlex.quote(section.name)} {_argument(setting)}  # if that is right",
-                    f"editor /etc/pve/{place}  # or delete the comment with it",
-                )
-                evidence = f"{path}: '{setting}' of '{section.name}' may be outdated or invalid, and is off"
-                evidence += ": all backups are kept" if suspension.retention_key(setting) else ""
-                yield Trouble(Kind.SETTING_DISCARDED, evidence, commands, CLUSTER)
+                yield _suspended_setting(path, place, section.name, suspension.suspended_text(line))
+
+
+def _suspended_setting(path: str, place: str, name: str, setting: str) -> Trouble:
+    evidence = f"{path}: '{setting}' of '{name}' may be outdated or invalid, and is off"
+    edit = f"editor /etc/pve/{place}  # to delete the comment with it"
+    restore = f"{_SET[path]}{shlex.quote(name)} {_argument(setting)}"
+    if not suspension.retention_key(setting):
+        return Trouble(Kind.SETTING_DISCARDED, evidence, (manual("if it is right", restore), edit), CLUSTER)
+    prune = Destructive(restore, "that retention is right", "the backups that it prunes from then on")
+    return Trouble(
+        Kind.SETTING_DISCARDED, f"{evidence}: all backups are kept", (edit,), CLUSTER, destructive=(prune,)
+    )
 
 
 def _argument(setting: str) -> str:

@@ -6,6 +6,7 @@ from typing import Final
 
 from quorate.cfs.maintenance import active_run, read_drain, read_silence
 from quorate.config.maintenance.upgrade import State
+from quorate.doctor.advice import manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.qemu.run.runtime import outdated_machines
 from quorate.ha.preview import list_names
@@ -50,7 +51,8 @@ def check_restarts(host: Host) -> list[Trouble]:
         command = f"pvecm upgrade plan --nodes {host.node}"
         troubles.append(Trouble(Kind.REBOOT_NEEDED, f"{host.node}: {reason}", (command,)))
     if vmids := outdated_machines(host.settings):
-        commands = (f"pvecm node drain {host.node}", f"pvecm node undrain {host.node}")
+        cycle = f"pvecm node drain {host.node} && pvecm node undrain {host.node}"
+        commands = (manual("to move all guests away and back", cycle),)
         troubles.append(Trouble(Kind.OLD_QEMU, f"{host.node}: VM {list_names(map(str, vmids))}", commands))
     return troubles
 
@@ -63,8 +65,8 @@ def check_planned_work(host: Host) -> list[Trouble]:
         evidence += f"; shut down: {list_names(map(str, drain.stopped))}" if drain.stopped else ""
         undrain = f"pvecm node undrain {host.node}"
         advice = (
-            f"{undrain}  # once the work is done",
-            f"{undrain} --keep-guests  # or leave its guests away",
+            manual("once the work is done", undrain),
+            manual("or, to leave its guests away", f"{undrain} --keep-guests"),
         )
         troubles.append(Trouble(Kind.NODE_DRAINED, evidence, advice))
     if run is None or run.current is None:
@@ -89,5 +91,9 @@ def _unfinished_packages(host: Host) -> list[Trouble]:
     if holders and host.clock.now() - dpkg.last_change(host.settings) < STALL_SECONDS:
         return []
     evidence = "; ".join([f"{host.node}: {list_names(names)}", *holders])
-    commands = ("dpkg --audit", f"pvecm upgrade start --nodes {host.node}  # or: dpkg --configure -a")
+    commands = (
+        "dpkg --audit",
+        manual("to finish it with the guests in place", "dpkg --configure -a"),
+        manual("or, with a drain and all updates", f"pvecm upgrade start --nodes {host.node}"),
+    )
     return [Trouble(Kind.PACKAGES_UNFINISHED, evidence, commands)]

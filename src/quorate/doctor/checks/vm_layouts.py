@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
+from quorate.doctor.advice import manual
 from quorate.doctor.checks.vms import local_configs
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
@@ -35,13 +36,16 @@ def review_layouts(host: Host) -> list[Trouble]:
 
 def _hints(host: Host, vmid: int, conf: Mapping[str, str], node: NodeFacts) -> Iterator[Trouble]:
     q35 = parse_machine(conf.get("machine", "")).q35
-    keep, move = (f"qm set {vmid} --layout {layout}" for layout in ("legacy", "standard"))
+    keep, move = f"qm set {vmid} --layout legacy", f"qm set {vmid} --layout standard"
     if not wants_legacy(conf):
         if q35 and _has_legacy_guest(host, vmid, conf):
             yield Trouble(
                 Kind.VM_LAYOUT_CHANGES,
                 f"VM {vmid} was started by version 0.2, but not created by it",
-                (f"{keep}  # if the guest was set up here", f"{move}  # if it was set up on Proxmox VE"),
+                (
+                    manual("if the guest was set up here", keep),
+                    manual("if it was set up on Proxmox VE", move),
+                ),
                 f"guest/{vmid}",
             )
         return
@@ -51,11 +55,11 @@ def _hints(host: Host, vmid: int, conf: Mapping[str, str], node: NodeFacts) -> I
     gains = needing_standard_layout(conf, command.unused, node.qemu)
     gains += ["the settings for Windows"] if windows_level(conf.get("ostype")) else []
     if gains:
-        condition = "  # after preparing the guest for new interface names" if q35 else ""
+        condition = "after preparing the guest for new interface names" if q35 else "to get them"
         yield Trouble(
             Kind.VM_LEGACY_LAYOUT,
             f"VM {vmid} runs without: {', '.join(gains)}",
-            (f"{move}{condition}", f"{keep}  # or keep it as it is"),
+            (manual(condition, move), manual("to keep it as it is", keep)),
             f"guest/{vmid}",
         )
 

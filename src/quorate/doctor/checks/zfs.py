@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from quorate.doctor.advice import manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node import usage
 from quorate.node.host import Host
@@ -56,7 +57,7 @@ def pool_troubles(pool: str, status: str) -> Iterator[Trouble]:
         if any(leaf.errors.values())
     ]
     if faulty:
-        commands = (f"zpool status -v {quoted}", f"zpool clear {quoted}  # once the cause is removed")
+        commands = (f"zpool status -v {quoted}", manual("once the cause is removed", f"zpool clear {quoted}"))
         yield Trouble(Kind.ZFS_DEVICE_ERRORS, "\n".join([f"ZFS pool '{pool}':", *faulty]), commands)
 
 

@@ -23,10 +23,10 @@ SHARED_DIRECTORY: Final = "priv/pool-identities"
 class WrongPoolError(StorageError):
     """The name in a storage's configuration leads to another volume group or pool."""
 
-    def __init__(self, text: str, command: str) -> None:
+    def __init__(self, text: str, command: str, condition: str = "") -> None:
         super().__init__(text)
-        self.command = command
-        """The next step, for the doctor."""
+        self.command, self.condition = command, condition
+        """The next step for the doctor, and what must hold for it."""
 
 
 class IdentityRecord:
@@ -58,7 +58,8 @@ class IdentityRecord:
             raise WrongPoolError(
                 f"{subject} is not that of storage '{self._storage}': its ID is {present} instead of {known}."
                 f" {remedy}. If it was replaced on purpose, run '{accept}' on node '{self._host.node}'",
-                f"{accept}  # only if it was replaced on purpose",
+                accept,
+                "if it was replaced on purpose",
             )
 
     def write(self, identity: str) -> None:

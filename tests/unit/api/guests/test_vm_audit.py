@@ -12,6 +12,7 @@ from quorate.guests.qemu.config.audit import audit_config
 from quorate.guests.qemu.disks.disk_import import import_disk
 from quorate.node.host import Host
 from quorate.storage.content.upload import UploadError, receive
+from tests.support.cluster.doctor_advice import uncomment
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
 from tests.unit.api.tenant_world import (
@@ -121,7 +122,7 @@ def test_doctor_reports_entry_until_its_command_accepts_it(tenants, doctor):
     (trouble,) = doctor()["troubles"]
     assert (trouble["code"], trouble["severity"]) == ("VM_VOLUME_REVIEW", "warning")
     assert trouble["evidence"] == "VM 201, efidisk0: '/srv/it's;$(false)' is a path or device of the host"
-    command = trouble["commands"][1].replace("/etc/pve", str(tenants.settings.mountpoint))
+    command = uncomment(trouble["commands"][1]).replace("/etc/pve", str(tenants.settings.mountpoint))
     subprocess.run(["bash", "-c", command], check=True)
     assert doctor() == {"status": "ok", "troubles": [], "unchecked": []}
     store(tenants, f"efidisk0: {MARKER}")

@@ -27,6 +27,7 @@ def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, ob
                 "evidence": trouble.evidence,
                 "meaning": trouble.kind.meaning,
                 "commands": [*trouble.commands],
+                "destructive": [each._asdict() for each in trouble.destructive],
             }
             for trouble in found
         ],
@@ -34,6 +35,17 @@ def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, ob
     }
 
 
+DESTRUCTIVE: Final = Array(
+    description="Commands that delete data or may lose it. They are never among 'commands'.",
+    items=Object(
+        properties={
+            "command": String(description="On another node if it begins with 'NODE# '."),
+            "condition": String(description="Run it only if this holds."),
+            "loses": String(description="What would be lost."),
+        }
+    ),
+    optional=True,
+)
 DOCTOR: Final = Operation(
     method="GET",
     path="/nodes/{node}/doctor",
@@ -68,6 +80,7 @@ DOCTOR: Final = Operation(
                             description="What to run, in order. On another node if it begins with 'NODE# '.",
                             items=String(),
                         ),
+                        "destructive": DESTRUCTIVE,
                     }
                 ),
             ),

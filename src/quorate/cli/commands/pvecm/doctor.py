@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 from quorate.api.operations.nodes.doctor import DOCTOR
 from quorate.base.settings import Settings
 from quorate.cli.framework.operation_commands import call, show
+from quorate.doctor.advice import advice_lines
 
 WIDTH: Final = 80
 UNKNOWN: Final = 3
@@ -47,7 +48,8 @@ def to_text(result: Mapping[str, Any]) -> str:
         for trouble in troubles:  # each has its own commands; their common meaning is printed once
             lines += wrapped(trouble["evidence"], "  ")
             lines += wrapped(trouble["meaning"], "  ") if trouble is troubles[0] else []
-            lines += [f"      {command}" for command in trouble["commands"]]
+            advice = advice_lines(trouble["commands"], trouble.get("destructive", ()))
+            lines += [f"      {line}" for line in advice]
     if result["unchecked"]:
         lines += ["", "Not looked at:"]
         for text in result["unchecked"]:

@@ -14,6 +14,7 @@ from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvecm.doctor import STATUS, wrapped
 from quorate.cli.framework.commandtree import CommandFailed
 from quorate.cli.framework.operation_commands import call, show
+from quorate.doctor.advice import advice_lines
 from quorate.health.refresh import refresh
 
 REFRESH_SECONDS: Final = 60.0
@@ -58,7 +59,8 @@ def to_text(result: Mapping[str, Any]) -> str:
             if mute := each.get("muted"):
                 lines.append(f"    muted by {mute['user']} until {_minute(mute['until'])}: {mute['reason']}")
             else:
-                lines += [f"        {command}" for command in each["commands"]]
+                advice = advice_lines(each["commands"], each.get("destructive", ()))
+                lines += [f"        {line}" for line in advice]
     return "\n".join(lines)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
 from quorate.storage.backends.iscsi import multipath
@@ -59,14 +60,18 @@ def _target_problems(host: Host, name: str, target: Target) -> Iterator[Trouble]
         record = shlex.join(
             ["iscsiadm", "--mode", "node", "--targetname", target.name, "--portal", str(portal)]
         )
-        remove = f"{record} --logout; {record} --op delete  # if the server no longer has this address"
+        remove = Destructive(
+            f"{record} --logout; {record} --op delete",
+            "the server no longer has this address",
+            "this path and its settings",
+        )
         evidence = f"the path through portal '{portal}' is down"
-        yield Trouble(Kind.SAN_PATH_LOST, evidence, (f"ping -c 3 {portal.host}", remove))
+        yield Trouble(Kind.SAN_PATH_LOST, evidence, (f"ping -c 3 {portal.host}",), destructive=(remove,))
     has_spare_portal = len(known) > 1 and not uses_all and multipath.is_installed()
     for lun in luns:
         if not lun.is_multipath and (len(lun.disks) > 1 or has_spare_portal):
             evidence = f"LUN '{lun.name}' has no multipath device, so it depends on a single path"
-            command = f"{multipath.setup_command(lun.wwid)}  # while no guest of this node uses the LUN"
+            command = manual("while no guest of this node uses the LUN", multipath.setup_command(lun.wwid))
             yield Trouble(Kind.SAN_PATH_LOST, evidence, (command,))
     if mapped := [lun for lun in luns if lun.is_multipath]:
         yield from _multipath_problems(host, mapped, [each for each in sessions if each.is_working])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.doctor.advice import manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
 from quorate.node.usage import Space
@@ -38,5 +39,7 @@ def check_pools(host: Host) -> list[Trouble]:
             raise  # the state is unknown
         except StorageError as err:
             command = err.command if isinstance(err, WrongPoolError) else "journalctl --dmesg --lines 50"
+            if isinstance(err, WrongPoolError) and err.condition:
+                command = manual(err.condition, command)
             troubles.append(Trouble(kind, str(err), (command,), f"storage/{host.node}/{name}"))
     return troubles

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.doctor import DESTRUCTIVE
 from quorate.cfs.client import Cfs
 from quorate.cfs.health_mutes import MAX_DAYS, changing_mutes, parse_end, read_mutes
 from quorate.cfs.log import record
@@ -145,6 +146,7 @@ _FINDING: Final = Object(
         "evidence": String(description="What was observed."),
         "meaning": String(description="What follows from it."),
         "commands": Array(description="The next steps, each after 'NODE# '.", items=String()),
+        "destructive": DESTRUCTIVE,
         "since": Integer(description="Since when it holds.", unit="epoch"),
         "nodes": Array(description="The nodes whose checks report it.", items=String()),
         "muted": Object(description="Present while it is muted.", properties=_MUTE, optional=True),
