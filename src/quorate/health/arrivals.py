@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from quorate.cfs.client import CfsError, Guest
-from quorate.cfs.guest_records.identity import verify_guest
+from quorate.cfs.guest_records.identity import forget_older_local, verify_guest
 from quorate.node.host import Host
 
 _log = logging.getLogger(__name__)
@@ -32,5 +32,7 @@ class Arrivals:
                         host.cfs, vmid, guest, now, is_same=known is not None, by_macs=has_proxmox
                     ):
                         _log.info("guest %d was recreated elsewhere: forgot the former one's records", vmid)
+                    if known is None:
+                        forget_older_local(host.cfs, vmid)
                     self._verified[vmid] = guest
         return local.keys() - self._verified.keys()

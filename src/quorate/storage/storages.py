@@ -353,7 +353,7 @@ class Storages:
         self._replicas.before_use(volid, writes=True)
         driver.rename(volume, target)
         self._replicas.forget(volid)
-        self._replicas.forget(new)
+        self._replicas.forget(new, keep_owner=True)
 
     def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
         """List the content of a storage, as the API returns it."""

@@ -269,3 +269,29 @@ def test_replica_volume_that_is_freed_during_a_run_is_not_recorded(nodes):
         assert first in volumes_of(n2, 142, "btrfs")
     finally:
         n1.systemctl("start", "pvescheduler")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(140, "btrfs"), (141, "local")])
+def test_job_of_a_new_guest_keeps_the_replica_of_a_former_one(nodes, vmid, storage):
+    n1, n2 = nodes
+    disks = [f"{storage}:{vmid}/vm-{vmid}-disk-{number}.raw" for number in (0, 1)]
+
+    def create(text, count):
+        sh(n1, f"qm create {vmid} " + " ".join(f"--scsi{n} {storage}:0.01,format=raw" for n in range(count)))
+        for disk in disks[:count]:
+            sh(n1, f"printf {text} | dd of=$(pvesm path {disk}) conv=notrunc,fsync")
+        sh(n1, f"pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+        wait_for_replica(n1, vmid, n2)
+
+    create("old", 2)
+    sh(n1, f"pvesr delete {vmid}-0 --force")
+    assert f"'{disks[1]}' on node 'n2' stays" in sh(n1, f"qm destroy {vmid} --purge")
+    create("new", 1)
+    assert sh(n2, f"head -c 3 $(pvesm path {disks[0]})") == "new"
+    sh(n1, f"qm destroy {vmid} --purge")
+    kept = [word for word in sh(n2, "pvesr lost").split() if word.startswith(f"{storage}:{vmid}/")]
+    assert [sh(n2, f"head -c 3 $(pvesm path {each})") for each in kept] == ["old", "old"]
+    for each in kept:
+        sh(n2, f"test -e /etc/pve/loose-volumes/{vmid}.json && pvesm free {each}")
+    sh(n2, f"test ! -e /etc/pve/loose-volumes/{vmid}.json")

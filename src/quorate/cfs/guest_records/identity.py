@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import field, replace
 from typing import Any, Final
@@ -17,7 +18,6 @@ from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, Guest
 from quorate.cfs.guest_records import table
 from quorate.cfs.guest_records.backup_status import change_periods, read_periods, read_status, records_lock
-from quorate.cfs.health_mutes import forget_subject
 from quorate.config.backup import owners
 from quorate.config.backup.status import DIRECTORY, origin_path, status_path
 from quorate.config.guest import path_of
@@ -40,6 +40,8 @@ class Identity:
     ctime: str = ""
     """From a VM's ``meta``, which no command changes."""
     macs: list[str] = field(default_factory=list)
+    excluded_by: list[str] = field(default_factory=list)
+    """The backup jobs that excluded its VMID before it was created."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     def with_traits(self, kind: str, config: bytes) -> Identity:
@@ -78,11 +80,11 @@ def ensure_identity(cfs: Cfs, vmid: int, *, for_backup: bool = False) -> Identit
         return _write(cfs, vmid, replace(identity, may_have_backups=identity.may_have_backups or for_backup))
 
 
-def begin_guest(cfs: Cfs, vmid: int) -> None:
+def begin_guest(cfs: Cfs, vmid: int, excluded_by: Iterable[str] = ()) -> None:
     """Give a new guest its identity, and nothing that a former one has left. Its VMID must be reserved."""
     with records_lock(cfs, vmid):
         _retire(cfs, vmid, (now := int(time.time())) - 1)
-        _write(cfs, vmid, replace(_generate(cfs), created=now))
+        _write(cfs, vmid, replace(_generate(cfs), created=now, excluded_by=[*excluded_by]))
 
 
 def end_guest(cfs: Cfs, vmid: int, pools: tuple[str, ...] = ()) -> None:
@@ -100,7 +102,7 @@ def after_restore(cfs: Cfs, vmid: int, cluster: str = "", guest: str = "") -> No
         if (identity := read_identity(cfs, vmid)) is not None:
             destroyed = {period.guest for period in read_periods(cfs, vmid)}
             if cluster == identity.cluster and _ID.fullmatch(guest) and guest in destroyed:
-                identity = replace(identity, guest=guest, may_have_backups=True)
+                identity = replace(identity, guest=guest, may_have_backups=True, excluded_by=[])
             _write(cfs, vmid, replace(identity, kind="", ctime="", macs=[]))
 
 
@@ -142,7 +144,17 @@ def sweep(cfs: Cfs, node: str) -> int:
         with records_lock(cfs, vmid):
             if vmid not in cfs.guests_fresh():
                 _retire(cfs, vmid, int(time.time()))
+    table.forget_nodes(cfs, lambda name: not cfs.exists(f"nodes/{name}"))
     return len(gone)
+
+
+def forget_older_local(cfs: Cfs, vmid: int) -> None:
+    """Delete this node's records of a former guest that was destroyed on another node."""
+    if (paths := table.local_files(cfs, vmid)) and (identity := read_identity(cfs, vmid)):
+        for path in paths:
+            with suppress(FileNotFoundError):
+                if path.stat().st_mtime < identity.created:
+                    path.unlink()
 
 
 def cluster_id(cfs: Cfs) -> str:
@@ -177,7 +189,6 @@ def close_period(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...], guest:
 
 def _retire(cfs: Cfs, vmid: int, until: int, pools: tuple[str, ...] = (), guest: str = "") -> None:
     close_period(cfs, vmid, until, pools, guest)
-    forget_subject(cfs, f"guest/{vmid}")
     table.forget_guest(cfs, vmid)
 
 

@@ -1,6 +1,7 @@
 """The table of what the cluster records about a guest, and the events that walk it. Raises CfsError, OSError.
 
 A new record that is named after a VMID needs a row here, or the next guest with that VMID inherits it.
+The lifetime test reports such a file without a row.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from quorate.cfs.client import Cfs
+from quorate.cfs.guest_records import loose_volumes
 from quorate.cfs.guest_records.backup_status import records_lock
+from quorate.cfs.health_mutes import forget_subject
+from quorate.config.guest import LOOSE_VOLUMES
 
 
 class Fate(Enum):
@@ -24,7 +28,9 @@ class Fate(Enum):
     KEEP = auto()
     """It describes data that outlives the guest."""
     DISOWN = auto()
-    """Its node still has to act on it, but its ``owner`` loses what it grants."""
+    """It stays, but grants nothing to a later guest."""
+    EXPIRE = auto()
+    """It belongs to a task or a job, which deletes it when it ends or is recovered."""
 
 
 class Row(NamedTuple):
@@ -33,6 +39,10 @@ class Row(NamedTuple):
     fate: Fate = Fate.DELETE
     node_key: str = ""
     """The JSON key whose values are node names."""
+    on_guest_gone: Callable[[Cfs, int], None] | None = None
+    """Applies the fate to a record that is changed rather than deleted."""
+    on_nodes_gone: Callable[[Cfs, int, Callable[[str], bool]], None] | None = None
+    """Records in a node's directory need none. Results that name a removed node stay true."""
 
     def find(self, cfs: Cfs, vmid: int | str = "[0-9]*", node: str = "*") -> list[Path]:
         root = cfs.settings.at("/") if self.is_local else cfs.root
@@ -43,13 +53,37 @@ class Row(NamedTuple):
         return self.path.startswith("/")
 
 
+def _disown_recoveries(cfs: Cfs, vmid: int) -> None:
+    """A fenced node still has to act on its note, but the note's ``owner`` may no longer ignore locks."""
+    for path in _RECOVERIES.find(cfs, vmid):
+        _change_nodes(cfs, path, _RECOVERIES.node_key, lambda _: None)
+
+
+def _forget_recoveries(cfs: Cfs, vmid: int, is_gone: Callable[[str], bool]) -> None:
+    """While the guest exists, a note explains the image locks that the removed node has left."""
+    for path in _RECOVERIES.find(cfs, vmid):
+        if is_gone(path.suffix[1:]) and vmid not in cfs.guests_fresh():
+            path.unlink(missing_ok=True)
+
+
+_RECOVERIES: Final[Row] = Row(
+    "ha/recovered/{vmid}.{node}", Fate.DISOWN, "owner", _disown_recoveries, _forget_recoveries
+)
+REPLICATION_STATE: Final = Row("/var/lib/pve-manager/pve-replication-state.json", Fate.EXPIRE)
+LEFT_DISKS: Final = Row("nodes/{node}/left-disks/{vmid}", Fate.KEEP)
+
 RECORDS: Final = (
     Row("backup-owners/{vmid}.json", Fate.KEEP),
     Row("backup-postponed/{vmid}.*"),
     Row("backup-status/{vmid}.restore-test", node_key="node"),
     Row("backup-status/{vmid}.json", node_key="node"),
-    Row("ha/recovered/{vmid}.{node}", Fate.DISOWN, node_key="owner"),
-    Row("nodes/{node}/left-disks/{vmid}", Fate.KEEP),
+    _RECOVERIES,
+    Row(
+        "health-mutes.json", Fate.DISOWN, on_guest_gone=lambda cfs, vmid: forget_subject(cfs, f"guest/{vmid}")
+    ),
+    Row(LOOSE_VOLUMES, Fate.DISOWN, "node", loose_volumes.disown, loose_volumes.forget_node),
+    Row("nodes/{node}/drain.json", Fate.EXPIRE),  # names its guests by their identities
+    LEFT_DISKS,
     Row("nodes/{node}/left-snapshots/{vmid}"),
     Row("nodes/{node}/replicas/{vmid}"),  # before the marks, which say that a replica is outdated
     Row("nodes/{node}/released-volumes/{vmid}"),
@@ -57,9 +91,16 @@ RECORDS: Final = (
     Row("replica-losses/{vmid}"),
     Row("replica-marks/{vmid}.*"),
     Row("/var/lib/pve-manager/backup-bitmaps/{vmid}.json"),
+    Row("/var/lib/pve-manager/expiring-volumes/*-{vmid}-*", Fate.KEEP),
+    Row("/var/lib/pve-manager/migrations/{vmid}.*", Fate.EXPIRE),
+    Row("/var/lib/pve-manager/own-snapshots/*-{vmid}-*", Fate.KEEP),
+    REPLICATION_STATE,
+    Row("/var/lib/pve-manager/replica-snapshots/{vmid}.json", Fate.KEEP),
     Row("/var/lib/pve-manager/replica-volumes/{vmid}.json", Fate.KEEP),
     Row("/var/lib/pve-manager/replicas/{vmid}", Fate.KEEP),
     Row("/var/lib/pve-manager/restore-tests/{vmid}.png"),
+    Row("/var/lib/vzdump/{vmid}.json", Fate.EXPIRE),
+    Row("/var/log/pve/lxc/{vmid}.log*"),
     Row("/var/log/pve/replicate/{vmid}-*"),
     Row("backup-status/{vmid}.origin"),  # last: while it exists, an interrupted clean-up is repeated
 )
@@ -68,11 +109,26 @@ RECORDS: Final = (
 def forget_guest(cfs: Cfs, vmid: int) -> None:
     """Apply the `Fate` of each record in the cluster and on this node. Hold `records_lock`."""
     for row in RECORDS:
-        for path in row.find(cfs, vmid) if row.fate is not Fate.KEEP else ():
-            if row.fate is Fate.DELETE:
+        if row.on_guest_gone:
+            row.on_guest_gone(cfs, vmid)
+        elif row.fate is Fate.DELETE:
+            for path in row.find(cfs, vmid):
                 path.unlink(missing_ok=True)
-            else:
-                _change_nodes(cfs, path, row.node_key, lambda _: None)
+
+
+def forget_nodes(cfs: Cfs, is_gone: Callable[[str], bool]) -> None:
+    """Forget what concerns only nodes that were removed from the cluster."""
+    for row in RECORDS:
+        if row.on_nodes_gone:
+            for vmid in sorted({*map(_vmid, row.find(cfs))}):
+                row.on_nodes_gone(cfs, vmid, is_gone)
+
+
+def local_files(cfs: Cfs, vmid: int) -> list[Path]:
+    """List the records on this node that `forget_guest` would delete."""
+    return [
+        path for row in RECORDS if row.is_local and row.fate is Fate.DELETE for path in row.find(cfs, vmid)
+    ]
 
 
 def recorded_ids(cfs: Cfs) -> set[int]:

@@ -13,6 +13,7 @@ from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList, taken_back
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError
+from quorate.cfs.guest_records import table as guest_records
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_nodes
 from quorate.cluster.ha_guard import ha_disarmed
@@ -97,6 +98,7 @@ def clean_up(host: Host, node: str) -> list[Trace]:
     require_quorum(host)
     addresses = _addresses(host, node)
     ha_nodes.forget_node(host, node)
+    guest_records.forget_nodes(host.cfs, lambda name: name == node)
     change_files(host, lambda path, text: node_references.clean(path, text, node, addresses))
     if guests := [vmid for vmid, guest in host.cfs.guests().items() if guest.node == node]:
         host.out.warning(

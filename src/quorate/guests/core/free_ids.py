@@ -10,10 +10,12 @@ import errno
 import os
 import re
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
+from quorate.cfs.guest_records.identity import read_identity
+from quorate.cfs.guest_records.loose_volumes import loose_ids, read_loose
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
 from quorate.node.host import Host
@@ -29,9 +31,18 @@ _PREFIX: Final = "vmid-"
 _NAME: Final = re.compile(rf"{_PREFIX}([1-9][0-9]{{2,8}})")
 
 
+class JobUse(NamedTuple):
+    kind: str
+    job: str
+    verb: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} job '{self.job}' {self.verb} it"
+
+
 def free_id(cfs: Cfs, lower: int, upper: int) -> int | None:
-    """Return the lowest unused VMID from ``lower`` to ``upper`` (exclusive), or None. Skips `ids_in_jobs`."""
-    used = cfs.guests().keys() | ids_in_jobs(cfs).keys()
+    """Return the lowest VMID from ``lower`` to ``upper`` (exclusive) without a guest, job or volume."""
+    used = cfs.guests().keys() | _named_ids(cfs)
     return next((number for number in range(lower, upper) if number not in used), None)
 
 
@@ -41,7 +52,7 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
     Without quorum nothing can be reserved, and no guest can be created. Raises CfsError.
     """
     locks = cfs.root / "priv" / "lock"
-    used, named = cfs.guests(), ids_in_jobs(cfs)
+    used, named = cfs.guests(), _named_ids(cfs)
     try:
         locks.mkdir(mode=0o700, parents=True, exist_ok=True)
         reserved = _reserved(cfs)
@@ -71,9 +82,9 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
     return None
 
 
-def ids_in_jobs(cfs: Cfs) -> dict[int, list[str]]:
+def ids_in_jobs(cfs: Cfs) -> dict[int, list[JobUse]]:
     """Return by VMID what the jobs that name it would do with a new guest. Raises CfsError."""
-    uses: dict[int, list[str]] = {}
+    uses: dict[int, list[JobUse]] = {}
     if (jobs := _read(cfs, "jobs.cfg")) + (cron := _read(cfs, "vzdump.cron")):
         from quorate.config.backup.cron import parse_cron_jobs  # both are slow to import
         from quorate.config.backup.jobs import parse_jobs
@@ -81,26 +92,36 @@ def ids_in_jobs(cfs: Cfs) -> dict[int, list[str]]:
         for job in (parse_jobs(jobs) | parse_cron_jobs(cron)).values():
             for verb, names in (("includes", job.selection.guests), ("excludes", job.selection.excluded)):
                 for name in filter(str.isdecimal, names):
-                    uses.setdefault(int(name), []).append(f"backup job '{job.id}' {verb} it")
+                    uses.setdefault(int(name), []).append(JobUse("backup", job.id, verb))
     for section in SectionFile(_read(cfs, "replication.cfg")):
         if (name := section.name.partition("-")[0]).isdecimal():
-            uses.setdefault(int(name), []).append(f"replication job '{section.name}' copies it")
+            uses.setdefault(int(name), []).append(JobUse("replication", section.name, "copies"))
     return uses
 
 
-def has_volumes(host: Host, vmid: int) -> bool:
-    """Return whether a disk with this VMID is on an active storage here, or was left by a failover."""
-    from quorate.storage.names import StorageError
-    from quorate.storage.storages import Storages
+def inherited_exclusions(cfs: Cfs, node: str) -> dict[int, list[str]]:
+    """Return the jobs that have excluded a guest of the node since before it existed. Raises CfsError."""
+    guests, found = cfs.guests(), {}
+    for vmid, uses in ids_in_jobs(cfs).items():
+        jobs = {use.job for use in uses if use.verb == "excludes"}
+        identity = read_identity(cfs, vmid) if jobs and vmid in guests and guests[vmid].node == node else None
+        if identity and (inherited := sorted(job for job in jobs if job in identity.excluded_by)):
+            found[vmid] = inherited
+    return found
 
-    storages, contents = Storages(host), {"images", "rootdir"}
-    for name in storages.names():
-        with suppress(StorageError):
-            if not contents.isdisjoint(storages.storage(name).contents) and any(
-                each["content"] in contents for each in storages.volumes(name, vmid=vmid)
-            ):
-                return True
-    return any(host.cfs.root.glob(f"nodes/*/left-disks/{vmid}"))
+
+def has_volumes(host: Host, vmid: int) -> bool:
+    """Return whether a volume with this free VMID is recorded for any node, or found on this one."""
+    from quorate.guests.core.replicas.outliving import record_remains  # both are slow to import
+    from quorate.guests.core.volumes.loose_search import search_loose
+
+    record_remains(host.cfs, vmid)
+    search_loose(host, vmid)
+    return bool(read_loose(host.cfs, vmid))
+
+
+def _named_ids(cfs: Cfs) -> set[int]:
+    return ids_in_jobs(cfs).keys() | loose_ids(cfs)
 
 
 def _read(cfs: Cfs, path: str) -> str:

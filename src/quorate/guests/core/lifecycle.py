@@ -9,12 +9,16 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.cfs.guest_records.identity import begin_guest, end_guest
+from quorate.cfs.guest_records.loose_volumes import read_loose
+from quorate.cfs.guest_records.table import LEFT_DISKS, REPLICATION_STATE
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.free_ids import ids_in_jobs
+from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.volumes.in_use import may_be_in_use
 from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
@@ -56,9 +60,12 @@ def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
         config.write(GuestFile(f"lock: {lock}\n"))
         with ExitStack() as undo:
             undo.callback(config.host.cfs.remove, path_of(config.host.node, config.kind, config.vmid))
-            begin_guest(config.host.cfs, config.vmid)
-            for use in ids_in_jobs(config.host.cfs).get(config.vmid, ()):
+            uses = ids_in_jobs(config.host.cfs).get(config.vmid, [])
+            _end_replication(config, has_jobs=bool(uses))
+            begin_guest(config.host.cfs, config.vmid, [use.job for use in uses if use.verb == "excludes"])
+            for use in uses:
                 config.host.out.line(f"note: the ID {config.vmid} is already named by a job: {use}")
+            _note_loose(config, "is older than this guest, and belongs to it only once it is attached")
             undo.pop_all()
     except (CfsError, GuestError, OSError) as err:
         raise GuestError(f"unable to create {config.label} {config.vmid} - {err}") from err
@@ -89,7 +96,27 @@ def remove_guest(
     free()
     config.host.cfs.remove(f"firewall/{config.vmid}.fw")
     forget()
+    _end_replication(config, has_jobs=False)
     remove_config(config)
+    _note_loose(config, "stays, with its data. 'pvesm free' deletes it")
+
+
+def _end_replication(config: ConfigStore, *, has_jobs: bool) -> None:
+    """Handle the records of a guest that is gone whose formats belong to replication."""
+    if REPLICATION_STATE.find(config.host.cfs):
+        from quorate.guests.core.replicas.state import set_guest_state  # slow to import
+
+        with raising(GuestError, ReplicationError, OSError):
+            set_guest_state(config.host.settings, config.vmid, {})
+    if has_jobs or LEFT_DISKS.find(config.host.cfs, config.vmid):
+        from quorate.guests.core.replicas.outliving import record_remains  # slow to import
+
+        record_remains(config.host.cfs, config.vmid)
+
+
+def _note_loose(config: ConfigStore, text: str) -> None:
+    for each in read_loose(config.host.cfs, config.vmid):
+        config.host.out.line(f"note: volume {each.describe()} {text}")
 
 
 def check_unneeded(
@@ -143,8 +170,9 @@ def with_unreferenced(
     ``may_use``: whether the caller has access to a storage. The others are not searched.
     """
     from quorate.guests.core.volumes.deletion import check_droppable
+    from quorate.guests.core.volumes.ownership import older_finder
 
-    storages, volids = Storages(config.host), list(owned)
+    storages, volids, is_older = Storages(config.host), list(owned), older_finder(config.host)
     for name in filter(may_use, storages.names()):
         try:
             # A container's raw volumes are listed as images
@@ -154,6 +182,9 @@ def with_unreferenced(
             config.host.out.warning(str(err))
             continue
         for volid in (volid for entry in entries if (volid := str(entry["volid"])) not in volids):
+            if is_older(volid):
+                config.host.out.line(f"keeping '{volid}', which is older than {config.label} {config.vmid}")
+                continue
             try:
                 check_droppable(config.host, config.vmid, [volid])
             except GuestError as err:

@@ -29,7 +29,6 @@ from quorate.guests.lxc.disks import volumes
 from quorate.guests.lxc.disks.mounts import mounted
 from quorate.guests.lxc.jail.confined import run_confined
 from quorate.guests.lxc.jail.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar
-from quorate.guests.lxc.run import output_log
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.lxc.setup.inputs import Identity
 from quorate.guests.lxc.setup.steps import Occasion
@@ -155,7 +154,6 @@ def building(
         else:
             lifecycle.reserve_vmid(config)
             undo.callback(lifecycle.remove_config, config)
-            output_log.discard(host.settings, vmid)
         section.values.update(prepare_values(host, dict(section.values), {}))
         ids, requested = id_map(section), list(options.mount_points(section.values))
         new = {point.key for point in requested if point.new is not None}

@@ -10,7 +10,7 @@ from quorate.guests.core import lifecycle
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.disks import volumes
-from quorate.guests.lxc.run import output_log, paths
+from quorate.guests.lxc.run import paths
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
@@ -46,5 +46,3 @@ def remove_runtime_files(host: Host, vmid: int) -> None:
             path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
         directory.rmdir()
     shutil.rmtree(paths.run_directory(host.settings, vmid), ignore_errors=True)
-    with volumes.failing():
-        output_log.discard(host.settings, vmid)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.cfs.guest_records.loose_volumes import FORMER
 from quorate.cfs.peers import proxmox_nodes
 from quorate.config.lines import encode
 from quorate.config.replication import Job, has_section, load_jobs, remove_job, set_job
@@ -15,7 +16,7 @@ from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.jobs import editing
 from quorate.guests.core.replicas.marks import clear_marks
-from quorate.guests.core.replicas.recent_losses import forget_loss
+from quorate.guests.core.replicas.outliving import record_kept_replica
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.state import update_state
 from quorate.guests.core.replicas.volumes import check_sendable, replicated_volumes, suits_proxmox
@@ -62,9 +63,8 @@ def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object
         for volume in volumes:
             Storages(host).storage(volume.partition(":")[0], target)
         forget_replica(host.cfs, vmid, target)
-        if not others:
+        if not others:  # a job that was deleted with --force leaves its marks
             clear_marks(host.cfs, vmid)
-            forget_loss(host.cfs, vmid)
         set_job(file, job_id, {**values, "target": target, "source": guest.node})
 
 
@@ -101,6 +101,8 @@ def delete_job(host: Host, job_id: str, *, keep: bool, force: bool) -> bool:
             raise ReplicationError(f"no such job '{job_id}'")
         guest = host.cfs.guests_fresh().get(job.guest) if job is not None else None
         has_owner = guest is not None and guest.node in {*host.cfs.members().nodes, host.node}
+        if job is not None and (keep or force or not has_owner):
+            record_kept_replica(host.cfs, job, "" if guest else FORMER)
         if has_owner and not force:
             set_job(file, job_id, {"remove_job": "local" if keep else "full"})
             return True

@@ -5,13 +5,15 @@ from __future__ import annotations
 from contextlib import closing, nullcontext
 from typing import Final
 
+from quorate.cfs.guest_records.loose_volumes import forget_loose
 from quorate.config.replication import Job
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.outliving import record_kept_replica, record_remains
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.risk import is_online
-from quorate.guests.core.replicas.state import States, set_guest_state
+from quorate.guests.core.replicas.state import States
 from quorate.guests.core.replicas.volume_changes import forget_released
 from quorate.guests.replication.handover import repair_direction
 from quorate.guests.replication.network import find_peer, replication_network
@@ -35,13 +37,14 @@ def purge_replicas(host: Host, vmid: int, *, has_lock: bool = False) -> None:
             for job in repair_direction(host, vmid):
                 _purge(host, job)
                 forget_released(host, vmid, job.target)
-            set_guest_state(host.settings, vmid, {})  # or the next guest with this ID would inherit it
     except FAILURES as err:
+        record_remains(host.cfs, vmid)
         host.out.warning(f"the replicas of guest {vmid} stay ({err}): delete them with 'pvesm free'")
 
 
 def _purge(host: Host, job: Job) -> None:
     try:
+        volumes = record_kept_replica(host.cfs, job)  # until they are known to be deleted
         if job.remove_job == "local":
             raise ReplicationError("the job was deleted with --keep")
         if not is_online(host.cfs, job.target):
@@ -52,6 +55,7 @@ def _purge(host: Host, job: Job) -> None:
             peer = find_peer(host, job.target, replication_network(host))
             method = "bitmap" if guest.kind == "qemu" else States(host.settings).of(job).method
             runner.remove_data(host, job.id, method or "bitmap", peer)
+        forget_loose(host.cfs, job.guest, job.target, *volumes)
     except FAILURES as err:
         host.out.warning(
             f"the replica of job {job.id} stays on node '{job.target}' ({err}): delete it there with"

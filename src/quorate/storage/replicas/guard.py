@@ -1,14 +1,16 @@
 """Keeps replication records accurate across all volume operations. `Storages` calls it for every access.
 
-For a volume of a guest that has no record on this node, each call costs one ``stat``.
+For a volume of a guest that has no record on this node, each call costs one or two ``stat``s.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
+from quorate.cfs.client import CfsError
+from quorate.config.guest import LOOSE_VOLUMES
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.names import guest_of
@@ -52,8 +54,14 @@ class ReplicaGuard:
             yield
             store.update(store.flushed(entries))
 
-    def forget(self, volid: str) -> str:
-        """Remove the entry of a volume that was deleted or has just been created; return ``volid``."""
+    def forget(self, volid: str, *, keep_owner: bool = False) -> str:
+        """Remove the records of a volume that was deleted or has just been created; return ``volid``."""
+        vmid, cfs = guest_of(volid), self._host.cfs
+        if not keep_owner and vmid is not None and cfs.exists(LOOSE_VOLUMES.format(vmid=vmid)):
+            from quorate.cfs.guest_records.loose_volumes import forget_loose
+
+            with suppress(CfsError):  # the node's next search corrects the record
+                forget_loose(cfs, vmid, self._host.node, volid)
         with self._locked(volid, recover=False) as (store, names):
             if store is not None:
                 store.update(dict.fromkeys(names))

@@ -14,6 +14,7 @@ from quorate.base.dataclass import dataclass
 from quorate.config.guest import path_of
 from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.lost_expiry import schedule_expiry
+from quorate.guests.core.volumes.ownership import record_new
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.names import (
@@ -54,6 +55,7 @@ def keep_lost_writes(host: Host, volid: str, now: int) -> str:
             " them"
         ) from err
     schedule_expiry(host, volume.owner, driver.volid(copy))
+    record_new(host, driver.volid(copy))
     return driver.volid(copy)
 
 
@@ -69,7 +71,15 @@ def set_aside(host: Host, volid: str, now: int) -> str:
     except StorageError:
         return volid  # 'pvecm doctor' reports it as unused
     schedule_expiry(host, owner_of_lost(driver.volid(new)), driver.volid(new))
+    record_new(host, driver.volid(new))
     return driver.volid(new)
+
+
+def lost_id(host: Host, volid: str, now: int) -> str:
+    """Return the ID under which a volume is set aside."""
+    storage, name = parse_volume_id(volid)
+    driver = Storages(host).driver(storage)
+    return driver.volid(_lost_name(driver, driver.parse_name(name), now))
 
 
 def _lost_name(driver: Driver, volume: VolumeName, now: int) -> VolumeName:

@@ -92,6 +92,11 @@ def check_replicas_unattached(host: Host, volids: Collection[str]) -> None:
                     raise VolumeInUseError(f"replica '{volid}' {each.describe(volid)}: detach it there")
 
 
+def named_by(cfs: Cfs, vmid: int, guest: Guest) -> list[str]:
+    """List the volumes and paths in all sections of a config. Raises CfsError, FileNotFoundError."""
+    return [each.target for each in _entries(vmid, guest, cfs.read(path_of(guest.node, guest.kind, vmid)))]
+
+
 def _configs(cfs: Cfs, node: str | None = None) -> Iterator[tuple[int, Guest, bytes]]:
     done: set[int] = set()
     for _ in range(MAX_LISTINGS):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -17,6 +17,7 @@ from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.left_snapshots import delete_obsolete
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes, set_aside
+from quorate.guests.core.replicas.outliving import set_aside_older
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.volumes.references import check_replicas_unattached
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
@@ -30,7 +31,7 @@ from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import decode_ranges, encode_ranges
 from quorate.storage.replicas.paths import runtime_directory
 from quorate.storage.replicas.record import decode_states, encode_states
-from quorate.storage.replicas.store import Store
+from quorate.storage.replicas.store import Store, read_record
 from quorate.storage.room import require_room_for_writes
 from quorate.storage.storages import Storages
 
@@ -150,9 +151,11 @@ class _Session:
         )
         now, self._store = int(self._host.clock.now()), store_of(self._host, self._vmid)
         check_replicas_unattached(self._host, sizes)
+        kind = Patcher if self._is_migrating and offer.base is not None else Receiver
+        if kind is Receiver:
+            self._set_aside_older(self._store, sizes)
         if self._container:
             self._container.prepare(self._store, offer.state, sizes, self._log)
-        kind = Patcher if self._is_migrating and offer.base is not None else Receiver
         self._receiver = kind(
             self._store,
             check_sender=self._check_sender,
@@ -181,6 +184,7 @@ class _Session:
     def _remove(self, fields: Mapping[str, Any]) -> None:
         self._begin(fields)
         store = store_of(self._host, self._vmid)
+        self._set_aside_older(store, ())
         with store.locked(recover=False) as record:
             self._check_sender()
             if self._container:
@@ -194,6 +198,11 @@ class _Session:
             if record.volumes:
                 raise StorageError(f"unable to delete {', '.join(record.volumes)}")
         self.end_run()
+
+    def _set_aside_older(self, store: Store, wanted: Iterable[str]) -> None:
+        set_aside_older(
+            self._host, self._vmid, lambda: [*wanted, *read_record(store.directory).volumes], self._log
+        )
 
     def _begin(self, fields: Mapping[str, Any]) -> None:
         self.end_run()

@@ -8,6 +8,7 @@ from typing import Final
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.replication import host_of
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.storage.access import require_own_volume
 from quorate.schema import All, ApiError, Array, Context, Integer, Object, Operation, String
 
 
@@ -27,6 +28,7 @@ def _list(ctx: Context, node: str) -> dict[str, object]:
 
 def _rescue(ctx: Context, node: str, volume: str, vmid: str | None = None) -> str:
     from quorate.guests.core.replicas.lost_writes import find_left, owner_of_lost
+    from quorate.guests.core.volumes.ownership import older_finder
     from quorate.guests.workflows.rescue import rescue
 
     left = find_left(host_of(ctx), volume)
@@ -38,6 +40,12 @@ def _rescue(ctx: Context, node: str, volume: str, vmid: str | None = None) -> st
     ):
         if not caller.may(path, privilege):
             raise ApiError(403, f"Permission check failed ({path}, {privilege})")
+    require_own_volume(ctx, volume)
+    if vmid is None and older_finder(host_of(ctx))(volume):
+        raise ApiError(
+            500,
+            f"'{volume}' has the data of a former guest with the ID {owner}: choose a guest with --vmid",
+        )
     return rescue(host_of(ctx), volume, int(vmid or owner))
 
 

@@ -15,6 +15,7 @@ from quorate.api.operations.cluster.replication import (
 )
 from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.cfs.guest_records.identity import read_identity
 from quorate.config.replication import FILE, normalize_id, parse_jobs
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.replication.job_log import log_path
@@ -62,7 +63,12 @@ def _log(ctx: Context, node: str, id: str, start: int = 0, limit: int = DEFAULT_
     if job is None or job not in parse_jobs(read_text(ctx, FILE)):
         raise ApiError(500, f"no such replication job '{id}'")
     try:
-        lines = log_path(ctx.settings, job).read_text("utf-8", "replace").splitlines()
+        path, identity = (
+            log_path(ctx.settings, job),
+            read_identity(host_of(ctx).cfs, int(job.partition("-")[0])),
+        )
+        is_former_guests = identity is not None and path.stat().st_mtime < identity.created
+        lines = [] if is_former_guests else path.read_text("utf-8", "replace").splitlines()
     except FileNotFoundError:
         lines = []
     shown = lines[start : start + limit] if limit else lines[start:]

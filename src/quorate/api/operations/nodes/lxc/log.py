@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host
+from quorate.cfs.guest_records.identity import forget_older_local
 from quorate.guests.lxc.run import output_log
 from quorate.schema import ApiError, Array, Check, Context, Integer, Operation, String
 
@@ -14,8 +15,9 @@ MAX_LINES: Final = 50_000
 
 
 def _log(ctx: Context, node: str, vmid: str, lines: int = DEFAULT_LINES) -> list[str]:
-    checked_host(ctx, vmid)
+    host = checked_host(ctx, vmid)
     try:
+        forget_older_local(host.cfs, int(vmid))
         return output_log.read_lines(ctx.settings, int(vmid), lines)
     except OSError as err:
         raise ApiError(500, f"unable to read the log of CT {vmid}: {err}") from err

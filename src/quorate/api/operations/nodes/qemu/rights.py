@@ -13,8 +13,8 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.guest.common import host_of, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
-from quorate.api.operations.nodes.storage.access import authorize
-from quorate.config.guest import GuestFile
+from quorate.api.operations.nodes.storage.access import authorize, require_no_older_volumes
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.comparison import Refusal
 from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
@@ -79,6 +79,8 @@ def require_difference(
             _require_bridge(ctx, key, new)
             for resource in resources_of(key, new, storage):
                 authorize(ctx, *resource)
+            if key in DRIVES and is_true(drive_of(key, new).options.get("shared")):
+                require_no_older_volumes(ctx, int(vmid))
 
 
 def review_rollback(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from quorate.api.dispatch.caller import Caller
 from quorate.base.dataclass import dataclass
+from quorate.cfs.client import Cfs
+from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT, Rights, Rule, Values
 from quorate.storage.access import Access, missing_privilege
@@ -16,6 +18,41 @@ def authorize(ctx: Context, name: str, access: Access) -> None:
     missing = missing_privilege(Caller.of(ctx), name, access)
     if missing is not None:
         raise ApiError(403, f"Permission check failed ({missing})")
+    if access is not Access.ALLOCATE:
+        require_own_volume(ctx, name)
+
+
+def require_own_volume(ctx: Context, volid: str) -> None:
+    """Raise ApiError 403 if a disk is older than the guest whose privileges would give access to it."""
+    caller = Caller.of(ctx)
+    if caller.may("/vms", "VM.Config.Disk") or caller.may(
+        f"/storage/{volid.partition(':')[0]}", "Datastore.Allocate"
+    ):
+        return
+    from quorate.guests.core.volumes.ownership import older_finder  # slow to import
+
+    older = older_finder(Host(settings=ctx.settings, node=ctx.node))(volid)
+    if older is not None and older.user != ctx.user:
+        raise ApiError(
+            403,
+            f"Permission check failed (/vms, VM.Config.Disk): '{volid}' does not belong to the present guest"
+            " with that ID. Ask an administrator to attach it",
+        )
+
+
+def require_no_older_volumes(ctx: Context, vmid: int) -> None:
+    """Authorize marking a disk as shared: on another node, its name could lead to a former guest's volume."""
+    from quorate.cfs.guest_records.loose_volumes import read_loose
+    from quorate.guests.core.volumes.ownership import older_volumes
+
+    if not Caller.of(ctx).may("/vms", "VM.Config.Disk"):
+        for node in {each.node for each in read_loose(Cfs(ctx.settings), vmid)} - {""}:
+            if older_volumes(Host(settings=ctx.settings, node=node), vmid):
+                raise ApiError(
+                    403,
+                    f"Permission check failed (/vms, VM.Config.Disk): node '{node}' has an older disk with ID"
+                    f" {vmid}, so only an administrator can set 'shared'",
+                )
 
 
 def may_allocate_space(ctx: Context, storage: str) -> bool:

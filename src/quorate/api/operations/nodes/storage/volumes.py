@@ -64,9 +64,12 @@ def _allocate(
     size: str,
     format: str | None = None,  # noqa: A002
 ) -> str:
-    return _storages(ctx).allocate(
-        storage, int(vmid), size_in_bytes(size), format=format, name=filename or None
-    )
+    from quorate.guests.core.volumes.ownership import record_new  # slow to import
+
+    storages = Storages(host := Host(settings=ctx.settings, node=ctx.node))
+    volid = storages.allocate(storage, int(vmid), size_in_bytes(size), format=format, name=filename or None)
+    record_new(host, volid, is_shared=storages.storage(storage).shared, user=ctx.user)
+    return volid
 
 
 def _describe(ctx: Context, node: str, storage: str, volume: str) -> dict[str, object]:

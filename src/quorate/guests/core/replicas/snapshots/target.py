@@ -22,6 +22,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes
+from quorate.guests.core.replicas.outliving import set_aside_older
 from quorate.guests.core.replicas.snapshots.ledger import LedgerFile
 from quorate.guests.core.replicas.snapshots.local_volumes import LocalVolumes
 from quorate.guests.core.replicas.snapshots.marker import marker_path
@@ -44,10 +45,13 @@ def prepare(
     """``pvesr prepare-local-job``."""
     vmid = _guest_of(job)
     with _receiving(host, vmid) as receiver:
-        existing = LocalVolumes(host, vmid).existing(volumes, scan)
         with raising(ReplicationError, CfsError, StorageError):
             check_replicas_unattached(host, volumes)
+            set_aside_older(
+                host, vmid, lambda: [*volumes, *(LedgerFile(host, vmid).recorded() or ())], host.out.error
+            )
             left = read_left_disks(host.cfs, vmid, host.node)
+        existing = LocalVolumes(host, vmid).existing(volumes, scan)
         now = int(host.clock.now())
         return receiver.prepare(job, volumes, existing, last_sync=last_sync, now=now, left=left)
 

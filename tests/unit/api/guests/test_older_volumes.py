@@ -1,0 +1,152 @@
+"""A volume that is older than a guest is not its own, whatever its name says."""
+
+import os
+from dataclasses import replace
+
+import pytest
+
+from quorate.cfs.guest_records import table
+from quorate.cfs.guest_records.identity import read_identity
+from quorate.cfs.guest_records.loose_volumes import read_loose
+from quorate.guests.core.free_ids import inherited_exclusions
+from quorate.guests.core.replicas.left_disks import record_left_disks
+from quorate.guests.core.replicas.records import Replica, record_replica
+from quorate.guests.core.volumes.ownership import older_volumes
+from quorate.guests.replication.editing import delete_job
+from quorate.guests.replication.job_log import log_path
+from quorate.guests.workflows.record_upkeep import update_records
+from quorate.schema import ApiError
+from tests.unit.api.guests import test_guest_identity as identity
+from tests.unit.api.guests.test_guest_identity import BLUE, VMS, arrive, touch
+
+api, tenants, host = identity.api, identity.tenants, identity.host  # fixtures
+
+DISK, FILE = "data:400/vm-400-disk-0.raw", "/data/images/400/vm-400-disk-0.raw"
+
+
+@pytest.fixture
+def blue(host):
+    with (host.cfs.root / "user.cfg").open("a") as file:
+        file.write(f"acl:1:/storage:{BLUE}:PVEDatastoreUser:\n")
+    host.cfs.write("datacenter.cfg", b"next-id: lower=400\n")
+
+
+def put_disk(host, path=FILE):
+    touch(file := host.settings.at(path))
+    file.write_bytes(b"red".ljust(4096))
+    return file
+
+
+@pytest.fixture
+def inherited(tenants, host, blue):
+    """The file of a disk that VM 400 has left, before an administrator recreated it for blue."""
+    file = put_disk(host)
+    update_records(host)
+    assert not older_volumes(host, 400)
+    tenants("DELETE", f"{VMS}/400")
+    tenants("POST", VMS, vmid=400, pool="blue")
+    update_records(host)
+    return file
+
+
+@pytest.mark.parametrize("how", ["kept replica", "purge while offline", "failover"])
+def test_id_with_a_volume_on_another_node_is_taken_until_that_is_gone(tenants, host, blue, how):
+    if how == "failover":
+        record_left_disks(host.cfs, 400, "n2", [DISK], 1)
+    else:
+        host.cfs.write("replication.cfg", b"local: 400-0\n\ttarget n2\n\tsource n1\n")
+        record_replica(host.cfs, 400, Replica(node="n2", job="400-0", time=1, volumes=(DISK,)))
+    if how == "kept replica":
+        host.cfs.write(".members", b'{"nodename": "n1"}')
+        delete_job(host, "400-0", keep=False, force=True)
+    tenants("DELETE", f"{VMS}/400", purge=1)
+    assert tenants("GET", "/cluster/nextid", BLUE) == "401"
+    with pytest.raises(ApiError, match="a volume still names the ID 400"):
+        tenants("POST", VMS, BLUE, vmid=400, pool="blue")
+    update_records(replace(host, node="n2"))  # which no longer has the volume
+    tenants("POST", VMS, BLUE, vmid=400, pool="blue")
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"scsi0": DISK},
+        {"unused0": DISK},
+        {"scsi0": f"data:0,import-from={DISK}"},
+        {"scsi0": f"twin{DISK[4:]}"},
+    ],
+)
+def test_users_of_the_new_guest_cannot_read_it(tenants, host, inherited, values):
+    host.cfs.write(
+        "storage.cfg", host.cfs.read("storage.cfg") + b"dir: twin\n\tpath /data\n\tcontent images\n"
+    )
+    with pytest.raises(ApiError, match="does not belong to the present guest"):
+        tenants("POST", f"{VMS}/400/config", BLUE, **values)
+
+
+def test_users_cannot_reach_it_on_another_node_by_marking_their_disk_as_shared(tenants, host, inherited):
+    table.rename_node(host.cfs, "n1", "n2")
+    with pytest.raises(ApiError, match="node 'n2' has an older disk with ID"):
+        tenants("POST", f"{VMS}/400/config", BLUE, scsi0=f"{DISK},shared=1")
+
+
+def test_destroy_deletes_only_the_guests_own_unreferenced_disks(tenants, host, inherited):
+    own = put_disk(host, FILE.replace("/data", "/private"))
+    update_records(host)
+    tenants("DELETE", f"{VMS}/400", **{"destroy-unreferenced-disks": 1})
+    assert (inherited.exists(), own.exists()) == (True, False)
+    assert [each.volid for each in read_loose(host.cfs, 400)] == [DISK]
+
+
+def test_administrator_gives_it_to_the_guest_by_attaching_it(tenants, host, inherited):
+    tenants("POST", f"{VMS}/400/config", unused0=DISK)
+    tenants("POST", f"{VMS}/400/config", BLUE, scsi0=DISK)
+    update_records(host)
+    assert not read_loose(host.cfs, 400)
+
+
+def test_user_may_attach_a_disk_that_they_allocated_before_the_guest(tenants, host):
+    path, user = "/nodes/n1/storage/data/content", "admin@pve"
+    disk = tenants("POST", path, user, vmid=300, filename="vm-300-disk-0.raw", size="4")
+    tenants("POST", VMS, user, vmid=300)
+    assert older_volumes(host, 300)
+    tenants("POST", f"{VMS}/300/config", user, scsi0=disk)
+
+
+@pytest.mark.parametrize("line", [b"disable 1", b"is_mountpoint 1"])
+def test_unavailable_storage_keeps_its_records(host, inherited, line):
+    host.cfs.write("storage.cfg", b"dir: data\n\tpath /data\n\tcontent images\n\t%s\n" % line)
+    inherited.rename(inherited.with_name("hidden"))
+    update_records(host)
+    assert older_volumes(host, 400)
+
+
+def test_record_follows_the_rename_and_the_removal_of_its_node(host, inherited):
+    table.rename_node(host.cfs, "n1", "one")
+    table.forget_nodes(host.cfs, lambda node: node == "n1")
+    assert [each.node for each in read_loose(host.cfs, 400)] == ["one"]
+    table.forget_nodes(host.cfs, lambda node: node == "one")
+    assert not read_loose(host.cfs, 400)
+
+
+def test_log_that_a_former_guest_left_on_this_node_is_not_shown(tenants, host):
+    host.cfs.write("replication.cfg", b"local: 400-0\n\ttarget n2\n")
+    touch(log := log_path(host.settings, "400-0"))
+    log.write_text("red\n")
+    assert "red" in str(tenants("GET", "/nodes/n1/replication/400-0/log"))
+    os.utime(log, (1, 1))
+    assert "red" not in str(tenants("GET", "/nodes/n1/replication/400-0/log"))
+    arrive(host)
+    assert not log.exists()
+
+
+def test_only_an_exclusion_from_before_the_guest_is_inherited(tenants, host):
+    host.cfs.write("jobs.cfg", b"vzdump: a\n\tschedule daily\n\tall 1\n\texclude 400,500\n")
+    tenants("POST", VMS, vmid=500)
+    assert inherited_exclusions(host.cfs, "n1") == {500: ["a"]}
+
+
+def test_guest_of_an_older_version_gets_an_identity_with_its_traits(host):
+    assert read_identity(host.cfs, 200) is None
+    update_records(host)
+    assert read_identity(host.cfs, 200).kind == "qemu"
