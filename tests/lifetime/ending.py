@@ -5,6 +5,7 @@ import re
 
 from lab import WaitTimeoutError, wait_for
 from tests.lifetime import admin, site
+from tests.lifetime.identities import LIST_FILES, undeclared
 from tests.lifetime.model import ViolationError
 from tests.lifetime.operations import SHARED
 from tests.lifetime.steps import Step
@@ -120,6 +121,8 @@ def _check_leftovers(player, node):
         if not (is_used or is_replica or is_staging or volume in said):
             text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"
             player.report(_owner(volume), ViolationError(4, text))
+    for path in undeclared(site.sh(node, LIST_FILES, check=False).stdout.splitlines(), guests):
+        player.report("", ViolationError(7, f"the table of the guests' records lacks {path}"))
     if node.has_own_kernel and (
         found := player.run(node.name, "grep -ls 1 /sys/block/*/dm/suspended").stdout
     ):

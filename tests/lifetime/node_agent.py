@@ -167,6 +167,7 @@ def held(vmid):
 
 def look():
     patterns = ("nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf", "nodes/*/replicas/*", "ha/*", "repl*.cfg")
+    patterns += ("backup-status/*.origin",)
     patterns += (".members",)
     files = {}
     with suppress(OSError):

@@ -15,6 +15,7 @@ from quorate.guests.core.config.sizes import parse_size
 from tests.lab.ceph.support_ceph import wait_clean, wait_until
 from tests.lifetime import site
 from tests.lifetime.bystanders import Bystanders
+from tests.lifetime.identities import Identities
 from tests.lifetime.model import ViolationError, Write
 from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.steps import Played
@@ -43,6 +44,7 @@ class Player:
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
         self._failed_at = {}
+        self._identities = Identities()
         self._verdicts = Verdicts(self)
         self.settle()
 
@@ -74,6 +76,8 @@ class Player:
         self.read_disks()
         for each in self.bystanders.missing(self.world.view.online):
             self.report("", ViolationError(5, f"{each.name} on {each.node} is gone"))
+        for vmid, violation in self._identities.violations(self.world.view.identities()):
+            self.report(vmid, violation, is_usable=True)
         self._verdicts.check_findings()
         return error
 

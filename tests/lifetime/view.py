@@ -79,6 +79,10 @@ class View:
                     {each[1]: json.loads(files[each[0]]) for each in records if each and files[each[0]]},
                 )
 
+    def identities(self):
+        texts = {vmid: self._files.get(f"backup-status/{vmid}.origin") for vmid in self.guests}
+        return {vmid: json.loads(text)["guest"] for vmid, text in texts.items() if text}
+
     def running_twice(self):
         """Return the nodes of each guest that executes on several."""
         nodes = {}

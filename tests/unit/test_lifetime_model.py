@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.lifetime.identities import Identities, undeclared
 from tests.lifetime.model import Guest, ViolationError, Write, slots_of
 from tests.lifetime.node_agent import GARBAGE, STRIDE, block, decode
 from tests.lifetime.steps import Played, concerning, parse_steps, shortened
@@ -126,3 +127,14 @@ def test_failed_start_on_the_predicted_node_is_a_violation_even_if_a_retry_succe
     check_prediction(answer, guest, {}, guest, f"{log}WARNINGS: 1")
     with pytest.raises(ViolationError, match="no bridge"):
         check_prediction(answer, guest, {}, guest, f"{log}no bridge\n{log}OK")
+
+
+def test_changed_and_shared_identities_are_violations():
+    identities = Identities()
+    assert not [*identities.violations({"100": "a", "101": "b"}), *identities.violations({"100": "a"})]
+    assert [vmid for vmid, _ in identities.violations({"100": "c", "101": "b", "102": "d"})] == ["100", "101"]
+
+
+def test_file_of_a_guest_needs_a_row_in_the_table():
+    known = ["/etc/pve/nodes/n1/lxc/100.conf", "/var/lib/pve-manager/replicas/100/journal", "/etc/pve/x/1000"]
+    assert [*undeclared([*known, "/etc/pve/quotas/100.json"], ["100"])] == ["quotas/100.json"]
