@@ -255,3 +255,22 @@ def test_only_root_adds_packages_to_a_built_template(api, file):
 def test_log_returns_the_last_lines_without_escape_sequences(api, file):
     output_log.record_start(api.settings, 100).write_text("first\n\x1b[31msecond\x1b[0m\r\nthird\n")
     assert api("GET", f"{CT}/log", "bob@pve", lines="2") == ["second", "third"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "current"),
+    [
+        (f"{DISK},mp=/a", f"{DISK},mp=/a,backup=1", None),
+        (f"{DISK},replicate=0,mp=/a", f"{DISK},mp=/a", None),
+        ("/srv,mp=/a", "/srv,mp=/a,shared=1", None),
+        (f"{DISK},mp=/a", f"{DISK},mp=/b,backup=1", f"{DISK},mp=/a,backup=1"),
+        (f"{DISK},mp=/a,backup=1", "disks:100/vm-100-disk-2.raw,mp=/a", f"{DISK},mp=/a,backup=1"),
+    ],
+)
+def test_flags_of_a_mounted_volume_apply_at_once(api, file, monkeypatch, old, new, current):
+    monkeypatch.setattr(reconfigure, "is_running", lambda *_: True)
+    file.write_text(f"{CONFIG}mp0: {old}\n")
+    put(api, mp0=new, cmode="shell")
+    stored = GuestFile(file.read_text())
+    assert stored.current.values["mp0"] == (current or new)
+    assert changes.pending_changes(stored) == ({"mp0": new} if current else {})

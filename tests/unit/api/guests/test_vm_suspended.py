@@ -156,3 +156,21 @@ def test_saved_memory_is_forgotten_before_the_guest_goes_on(
         assert seen == []
         assert text_of(api) == before + suspended
         assert len(Storages(host).volumes("disks")) == 2
+
+
+@pytest.mark.parametrize(
+    ("key", "old", "new", "current"),
+    [
+        ("sata0", "/dev/null,backup=0", "/dev/null", None),
+        ("sata0", "/dev/null,replicate=0", "/dev/null,backup=0,ssd=1", "/dev/null,backup=0"),
+        ("sata0", "/dev/null", "/dev/zero,backup=0", "/dev/null"),
+        ("agent", "1,freeze-fs=0", "1", None),
+        ("agent", "1", "1,freeze-fs=0,type=isa", "enabled=1,freeze-fs=0"),
+    ],
+)
+def test_flags_that_qemu_never_sees_do_not_wait_for_a_start(api, key, old, new, current):
+    create(api)
+    (api.settings.mountpoint / "nodes/n1/qemu-server/100.conf").write_text(f"{key}: {old}\nlock: suspended\n")
+    api("PUT", f"{ONE}/config", skiplock="1", **{key: new})
+    (entry,) = (each for each in api("GET", f"{ONE}/pending") if each["key"] == key)
+    assert (entry["value"], "pending" in entry) == (current or new, current is not None)

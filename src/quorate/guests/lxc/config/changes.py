@@ -6,18 +6,39 @@ A volume that loses its mount point becomes ``unusedN``. Volumes to free are ret
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.config.live_flags import VOLUME_FLAGS, with_flags
 from quorate.guests.core.config.pending import deleted_keys, set_deleted_keys
-from quorate.guests.lxc.config.options import UNUSED, VOLUMES, free_unused, section_values, set_value
+from quorate.guests.lxc.config.options import (
+    MOUNT_POINTS,
+    UNUSED,
+    VOLUMES,
+    MountPoint,
+    free_unused,
+    section_values,
+    set_value,
+)
 from quorate.schema.properties import properties
 from quorate.storage.names import guest_of
 
 SECTION: Final = PENDING["lxc"]
 IMMEDIATE: Final = frozenset(
-    ("description", "hookscript", "hostname", "lock", "onboot", "protection", "startup", "tags", *UNUSED)
+    (
+        "cmode",
+        "description",
+        "hookscript",
+        "hostname",
+        "lock",
+        "onboot",
+        "protection",
+        "startup",
+        "tags",
+        *UNUSED,
+    )
 )
 """Options that are stored at once, also while the container runs."""
 REQUIRED: Final = ("memory", "ostype", "rootfs")
@@ -67,6 +88,22 @@ def commit(file: GuestFile, vmid: int, keys: Iterable[str]) -> list[str]:
         for key, volid in released
         if key in UNUSED and volid and guest_of(volid) == vmid and not _is_named(volid, file, file)
     ]
+
+
+def commit_flags(file: GuestFile, keys: Iterable[str]) -> None:
+    """Make the pending `VOLUME_FLAGS` of these mount points current, unless they are for another volume."""
+    waiting, current = pending_changes(file), file.current.values
+    for key in keys:
+        if key in MOUNT_POINTS and key in current and (text := waiting.get(key)):
+            with suppress(ValueError):  # an invalid value is replaced as a whole
+                old, new = MountPoint.parse(key, current[key]), MountPoint.parse(key, text)
+                if old.volume == new.volume or (old.volid and _image(old.volume) == _image(new.volume)):
+                    options = with_flags(old.options, new.options, VOLUME_FLAGS)
+                    if options | {"size": ""} == {**new.options, "size": ""}:
+                        set_value(file.current, key, waiting.pop(key))
+                    elif options != old.options:
+                        current[key] = MountPoint(key, old.volume, options).to_text()
+    _write_pending(file, waiting)
 
 
 def _keep_as_unused(file: GuestFile, vmid: int, volid: str | None) -> None:

@@ -58,6 +58,7 @@ def change(
             changes.put_pending(file, vmid, {**{key: current.get(key) for key in wanted.revert}, **values})
             waiting, running = changes.pending_changes(file), is_running(host.settings, vmid)
             to_free = changes.commit(file, vmid, changes.IMMEDIATE if running else waiting)
+            changes.commit_flags(file, values)
             if to_free:
                 from quorate.guests.core.volumes.deletion import (
                     check_droppable,  # most changes do not need it

@@ -7,11 +7,13 @@ that are to be destroyed are returned, for the caller to delete.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from urllib.parse import unquote
 
 from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.config import pending as shared
+from quorate.guests.core.config.live_flags import AGENT_FLAGS, VOLUME_FLAGS, with_flags
 from quorate.guests.core.config.pending import FORCED as FORCED, deleted_keys, set_deleted_keys
 from quorate.guests.qemu.config.drives import (
     DRIVES,
@@ -102,6 +104,19 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
     return doomed
 
 
+def apply_flags(file: GuestFile, keys: Collection[str]) -> None:
+    """Make those pending sub-keys of these options current that QEMU never sees; the rest stays pending."""
+    if SECTION not in file:
+        return
+    current = file.current.values
+    for key, wanted in waiting(file).items():
+        if key in keys and key in current and key in (*DRIVES, "agent"):
+            merge = _with_agent_flags if key == "agent" else _with_drive_flags
+            with suppress(ValueError):  # an invalid value is replaced as a whole
+                current[key] = merge(current[key], wanted)
+    _clean(file)
+
+
 def apply_partly(file: GuestFile, vmid: int, key: str, value: str | None) -> list[str]:
     """Record a value (None: deleted) that a running VM has reached on the way to the option's pending one.
 
@@ -152,6 +167,21 @@ def coming(file: GuestFile) -> dict[str, str]:
     pending = file[SECTION] if SECTION in file else KeyValues([])
     merged = {**file.current.values, **pending.values}
     return {key: value for key, value in merged.items() if key not in ("delete", *deleted_keys(pending))}
+
+
+def _with_drive_flags(current: str, wanted: str) -> str:
+    old, new = Drive.parse(current), Drive.parse(wanted)
+    options = with_flags(old.options, new.options, VOLUME_FLAGS)
+    if image_id(old.file) != image_id(new.file) or options == old.options:
+        return current
+    return wanted if options == new.options else Drive(old.file, options).to_text()
+
+
+def _with_agent_flags(current: str, wanted: str) -> str:
+    old, new = properties(current, "enabled"), properties(wanted, "enabled")
+    if (options := with_flags(old, new, AGENT_FLAGS)) == new:
+        return wanted
+    return current if options == old else ",".join(map("=".join, options.items()))
 
 
 def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: bool) -> list[str]:

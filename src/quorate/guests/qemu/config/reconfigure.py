@@ -23,6 +23,7 @@ from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.cloudinit.cloud_init import KEYS as CLOUD_INIT
 from quorate.guests.qemu.config.changes import (
     FORCED,
+    apply_flags,
     apply_pending,
     coming,
     put_pending,
@@ -116,6 +117,8 @@ def change(
             doomed = apply_pending(
                 file, vmid, running=running or suspended, done=CLOUD_INIT if running else ()
             )
+            if suspended or "lock" not in file.current.values:  # a task that holds the VM counts on them
+                apply_flags(file, values)
             doomed += release_waiting(file, vmid, before, wanted.delete)
             _check_droppable(host, vmid, doomed)
             write_config(host, vmid, file)
