@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from quorate.backup.jobs import next_run, read_jobs as read_backup_jobs
 from quorate.backup.overview import Protection, read_protection
+from quorate.backup.sources import choose_volumes
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.waiting import wait_until
@@ -324,6 +325,7 @@ class _GuestPlanner:
         )
         if not storage.shared:
             self._plan.notes.append(f"storage '{name}' is not shared: its backups are lost with their node")
+        self._note_excluded_volumes()
         covering = (
             job
             for job in read_backup_jobs(snapshot.cfs).values()
@@ -343,3 +345,17 @@ class _GuestPlanner:
         elif Backups(snapshot).answer(guest).is_ok_on(name):
             return
         self._step(f"back it up to '{name}' now", actions.back_up, self._host, self._vmid, name)
+
+    def _note_excluded_volumes(self) -> None:
+        """A container's mount points are excluded by default, so nobody may have chosen that."""
+        config = self._snapshot.config(self._vmid)
+        try:
+            choices = choose_volumes(self._guest.kind, config)
+        except (ValueError, QuorateError) as err:
+            self.block(f"its config cannot be backed up: {err}")
+            return
+        for choice in choices:
+            if not choice.included:
+                is_optional = choice.reason in ("disabled", "backup=no")
+                sequel = "set its option backup=1 to include it" if is_optional else choice.reason
+                self._plan.notes.append(f"{self._sid}: {choice.key} is not backed up: {sequel}")
