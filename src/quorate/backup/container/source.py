@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quorate.backup.container.archive import write_head
+from quorate.backup.container.stale_copies import tracked_copy
 from quorate.backup.container.tools import Tree, copy_tree, write_tar
 from quorate.backup.restic.upload import UploadSession
 from quorate.backup.source import BackupError, Log, Mode, Session, SourceOptions, VolumeChoice
@@ -131,14 +133,16 @@ class ContainerSource:
     def _save_copy(self, session: Session) -> None:
         section, log, clock = self._config.read().current, session.log, self._host.clock
         copy = session.work_dir / "rootfs"
-        with self._mounted(section) as tree:
+        with self._mounted(section) as tree, ExitStack() as stack:
             log.info(f"starting first sync to {copy}")
-            copy_tree(tree, copy, session.options, log, is_final=False)
+            first_pass = partial(copy_tree, tree, copy, session.options, log, is_final=False)
+            delete_stale = stack.enter_context(tracked_copy(tree, copy, first_pass))
             session.hook("pre-stop")
             log.info("suspending guest")
             started = clock.monotonic()
             with frozen(self._host, self._vmid):
                 log.info(f"starting final sync to {copy}")
+                log.info(f"files changed since the first sync: {delete_stale(FROZEN_STALL_TIMEOUT)}")
                 copy_tree(tree, copy, session.options, log, is_final=True, timeout=FROZEN_STALL_TIMEOUT)
                 session.hook("pre-restart")
                 log.info("resuming guest")
