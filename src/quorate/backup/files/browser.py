@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import stat
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.errors import BackupError
@@ -46,6 +47,14 @@ class Browser(Protocol):
         """Write a file's content, or a directory as a tar stream whose names are below `tar_prefix`."""
 
     def tar_prefix(self, path: Parts) -> Parts: ...
+
+    def placeholders(self, path: Parts) -> Collection[str]:
+        """Name the special files in a directory that `write` turns into empty ones, as `listed_name` does."""
+
+
+def listed_name(name: str) -> str:
+    """Return a name as restic lists it: with U+FFFD for each byte that is not UTF-8."""
+    return re.sub("[\udc80-\udcff]", "\ufffd", name)
 
 
 def split_path(path: str) -> Parts:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import posixpath
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -27,13 +28,19 @@ class ContainerBrowser:
         self._stored = stored
 
     def entries(self, path: Parts) -> list[Entry]:
-        itself, children = self._list(path, with_children=True)
-        if itself.is_leaf:
+        children: list[Entry] = []
+
+        def add(child: Entry) -> None:
+            children.append(child)
+            if len(children) > browser.MAX_ENTRIES:
+                raise browser.too_many_error(path)
+
+        if self._list(path, add).is_leaf:
             raise BackupError(f"'{browser.shown(path)}' is not a directory")
         return children
 
     def entry(self, path: Parts) -> Entry:
-        return self._list(path, with_children=False)[0]
+        return self._list(path, lambda _: None)
 
     def write(self, path: Parts, entry: Entry, fd: int) -> None:
         if not entry.is_leaf:
@@ -46,8 +53,21 @@ class ContainerBrowser:
     def tar_prefix(self, path: Parts) -> Parts:
         return (ROOTFS[1:], *path)
 
-    def _list(self, path: Parts, *, with_children: bool) -> tuple[Entry, list[Entry]]:
-        wanted, itself, children, rest = _in_snapshot(path), list[Entry](), list[Entry](), b""
+    def placeholders(self, path: Parts) -> set[str]:
+        """``restic dump`` leaves out special files only in subdirectories."""
+        special, ambiguous = set[str](), set[str]()
+
+        def add(child: Entry) -> None:
+            if child.type == browser.OTHER:
+                special.add(child.name)
+            elif child.size == 0 and "\ufffd" in child.name:
+                ambiguous.add(child.name)
+
+        self._list(path, add)
+        return special - ambiguous
+
+    def _list(self, path: Parts, on_child: Callable[[Entry], None]) -> Entry:
+        wanted, itself, rest = _in_snapshot(path), list[Entry](), b""
 
         def parse(data: bytes) -> None:
             nonlocal rest
@@ -55,10 +75,8 @@ class ContainerBrowser:
             for node in map(json.loads, lines):
                 if node.get("path") == wanted:
                     itself.append(_entry(node))
-                elif with_children and posixpath.dirname(node.get("path", "")) == wanted:
-                    children.append(_entry(node))
-            if len(children) > browser.MAX_ENTRIES:
-                raise browser.too_many_error(path)
+                elif posixpath.dirname(node.get("path", "")) == wanted:
+                    on_child(_entry(node))
 
         if "\ufffd" in wanted.encode(errors="surrogateescape").decode(errors="replace"):
             raise BackupError("restic cannot select a name that is not UTF-8: download its directory")
@@ -67,7 +85,7 @@ class ContainerBrowser:
         self._stored.repository.run(call)
         if not itself:
             raise browser.missing_error(path)
-        return itself[0], children
+        return itself[0]
 
 
 def _in_snapshot(path: Parts) -> str:

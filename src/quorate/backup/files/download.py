@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -39,13 +39,14 @@ class Download:
     path: Parts
     entry: Entry
     format: Format
+    placeholders: Collection[str] = ()
 
     @classmethod
     def of(cls, stored: StoredBackup, path: Parts, form: Format) -> Download:
         entry = (source := open_browser(stored)).entry(path)
         if entry.is_leaf and entry.type != browser.FILE:
             raise BackupError(f"'{browser.shown(path)}' is a link or a special file: download its directory")
-        return cls(source, path, entry, form)
+        return cls(source, path, entry, form, () if entry.is_leaf else source.placeholders(path))
 
     @property
     def filename(self) -> str:
@@ -73,7 +74,8 @@ class Download:
             _piped(write) as stream,
             raising(BackupError, TarError),
         ):
-            pack(packing.read_members(stream, self.source.tar_prefix(self.path), self.entry.name), target)
+            prefix = self.source.tar_prefix(self.path)
+            pack(packing.read_members(stream, prefix, self.entry.name, self.placeholders), target)
 
 
 @contextmanager

@@ -13,11 +13,11 @@ import stat
 import tarfile
 import time
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import IO, Final
 
 from quorate.backup.errors import BackupError
-from quorate.backup.files.browser import Parts, shown
+from quorate.backup.files.browser import Parts, listed_name, shown
 
 _CHUNK: Final = 1 << 20
 _ZIP_TIMES: Final = (315619200, 4354646400)
@@ -49,8 +49,11 @@ def write_zip(members: Members, target: IO[bytes]) -> None:
                 archive.writestr(info, os.fsencode(member.linkname))
 
 
-def read_members(source: IO[bytes], prefix: Parts, top: str) -> Members:
-    """Yield the members and their content, with ``top`` in place of ``prefix`` in their names."""
+def read_members(source: IO[bytes], prefix: Parts, top: str, placeholders: Collection[str] = ()) -> Members:
+    """Yield the members and their content, with ``top`` in place of ``prefix`` in their names.
+
+    ``placeholders``: see `Browser.placeholders`; they are left out.
+    """
     links: set[str] = set()
 
     def renamed(name: str) -> str:
@@ -66,6 +69,12 @@ def read_members(source: IO[bytes], prefix: Parts, top: str) -> Members:
             archive.members.clear()  # type: ignore[attr-defined]
             content = archive.extractfile(member) if member.isreg() else None
             member.name = renamed(member.name)
+            if (
+                member.isreg()
+                and not member.size
+                and listed_name(member.name[len(top) + 1 :]) in placeholders
+            ):
+                continue
             member.linkname = renamed(member.linkname) if member.islnk() else member.linkname
             member.type = tarfile.REGTYPE if member.isreg() else member.type
             member.uname = member.gname = ""  # the guest's users are not the node's

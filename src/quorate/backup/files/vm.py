@@ -59,6 +59,9 @@ class VmBrowser:
     def tar_prefix(self, path: Parts) -> Parts:
         return ()
 
+    def placeholders(self, path: Parts) -> set[str]:
+        return set()
+
     def _request(self, action: str, path: Parts, *fds: int) -> Any:
         if not self._socket.exists():
             self._start()
