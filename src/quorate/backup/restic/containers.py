@@ -16,6 +16,7 @@ from quorate.backup.container.scanning import Spool, run_pass
 from quorate.backup.container.tools import Tree
 from quorate.backup.errors import BackupError
 from quorate.backup.restic import special_files
+from quorate.backup.restic.inventory import take_inventory
 from quorate.backup.restic.jail import CACHE, ROOTFS, restic_jail
 from quorate.backup.restic.restored_metadata import Report, SavedFile, complete_metadata
 from quorate.backup.restic.store import MANIFEST, META, StoredBackup
@@ -44,12 +45,12 @@ _SKIPPED_FILE: Final = re.compile(
 
 
 def save_tree(upload: Upload, config: bytes, firewall: bytes, tree: Tree) -> Summary:
-    files = {CONFIG_FILE: config, FIREWALL_FILE: firewall, **_describe_tree(upload, tree)}
     excluded = [_literal(f"{root}/lost+found") for root in tree.volume_roots]
     for pattern in (each.rstrip("/") or "/?*" for each in upload.options.exclude_paths):
         excluded.append(
             ROOTFS + (pattern if pattern.startswith("/") else f"/**/{pattern}").replace("[!", "[^")
         )
+    files = {CONFIG_FILE: config, FIREWALL_FILE: firewall, **_describe_tree(upload, tree, excluded)}
     # Each path that is named adds its file system to the allowed ones
     arguments = [*(f"--exclude={pattern}" for pattern in excluded), "--one-file-system", f"/{META}", ROOTFS]
     arguments += [ROOTFS + path for path in tree.other_devices]
@@ -220,7 +221,7 @@ class StoredContainer:
         return size
 
 
-def _describe_tree(upload: Upload, tree: Tree) -> dict[str, bytes]:
+def _describe_tree(upload: Upload, tree: Tree, excluded: Sequence[str]) -> dict[str, bytes]:
     """Return the manifest and the `INODES_FILE`, by name."""
     with Spool() as inodes, Spool() as result:
 
@@ -243,6 +244,7 @@ def _describe_tree(upload: Upload, tree: Tree) -> dict[str, bytes]:
             " links will lose their hard links: use archives if you depend on these"
         )
     manifest = {"version": VERSION, "id": secrets.token_hex(16), **entries}
+    manifest |= run_pass(tree.root, tree.ids, partial(take_inventory, excluded, tree.other_devices))
     return {**files, MANIFEST: json.dumps(manifest).encode()}
 
 
