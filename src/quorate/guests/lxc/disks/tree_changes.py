@@ -47,7 +47,8 @@ class Changes:
 def scan(root: int, before: TreeState | None, on_directory: Callable[[], None]) -> tuple[TreeState, Changes]:
     """Return the state of the tree below the open directory ``root``, and its changes since ``before``.
 
-    Flush the file system first: only then does the next write through a memory mapping update the ctime.
+    Flush the file system between the scan and the copy: a write through a memory mapping updates the ctime
+    only if its page was clean.
     """
     state, changes = TreeState(time.time_ns()), Changes()
     for path, status in _files(b"/proc/self/fd/%d/" % root, on_directory):

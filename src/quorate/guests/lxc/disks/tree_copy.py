@@ -89,10 +89,10 @@ class TreeCopy:
         """
         sent, state = 0, None
         with volumes.failing():
-            if is_live:
-                flush(source)
             if is_live or self._state is not None:
                 state, changes = tree_changes.scan(source.fd, self._state, self._check_interrupt)
+                if is_live:
+                    flush(source)
                 for paths, mode in ((changes.in_place, ("--inplace",)), (changes.hidden, ())):
                     if paths:
                         sent += self._rsync(box, (*_LISTED, *mode), paths, is_live)
