@@ -32,12 +32,20 @@ def _content(
     if found is None or not found.is_for(ctx.node):
         raise ApiError(400, VERIFICATION_FAILED, {"storage": f"'{storage}' is not available on '{ctx.node}'"})
     caller = Caller.of(ctx)
-    listed = Storages(Host(settings=ctx.settings, node=ctx.node)).volumes(
-        storage, content=content, vmid=int(vmid) if vmid is not None else None
-    )
-    return [
-        volume for volume in listed if missing_privilege(caller, str(volume["volid"]), Access.READ) is None
+    driver = Storages(Host(settings=ctx.settings, node=ctx.node)).driver(storage)
+    driver.activate()
+    owner = None if vmid is None else int(vmid)
+    listed = [
+        volume
+        for volume in driver.list_volumes(owner)
+        if content in (None, volume["content"]) and owner in (None, volume.get("vmid"))
+        if missing_privilege(caller, str(volume["volid"]), Access.READ) is None
     ]
+    if backups := [volume for volume in listed if volume["content"] == "backup"]:
+        from quorate.backup.archives.listed_origins import add_origins  # slow to import
+
+        add_origins(driver, backups)
+    return listed
 
 
 OPERATIONS: Final = [
@@ -72,6 +80,15 @@ OPERATIONS: Final = [
                         enum=("qemu", "lxc", "openvz", "unknown"),
                         optional=True,
                     ),
+                    "origin": String(
+                        description="Whose backup it is, if that is known. Not available in Proxmox VE.",
+                        enum=("present-guest", "former-guest", "other-cluster"),
+                        optional=True,
+                    ),
+                    "origin-cluster": String(
+                        description="ID of the cluster that made the backup.", optional=True
+                    ),
+                    "origin-guest": String(description="Identity of the guest in the backup.", optional=True),
                     "notes": String(description="Notes on a backup.", optional=True),
                     "protected": Integer(
                         description="Whether a backup is protected from removal.", enum=(1,), optional=True
