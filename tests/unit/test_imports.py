@@ -113,6 +113,7 @@ PURE = [
     "quorate.doctor.rules",
     "quorate.health.changes",
     "quorate.drain.planner",
+    "quorate.backup.disaster.planner",
     "quorate.upgrade.engine",
     "quorate.protection.answers",
     "quorate.config.availability.fence",

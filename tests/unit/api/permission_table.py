@@ -291,6 +291,8 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/storage/{storage}/prunebackups": needs(
         "/storage/local", "Datastore.Audit", "Datastore.AllocateSpace"
     ),
+    "GET /nodes/{node}/storage/{storage}/recovery": ROOT,
+    "POST /nodes/{node}/storage/{storage}/recovery": ROOT,
     "GET /nodes/{node}/storage/{storage}/maintenance": needs(
         "/storage/local", "Datastore.Audit", "Datastore.Allocate"
     ),

@@ -110,7 +110,7 @@ def restore_container(
         old = replaced.current
         stored = GuestFile(decode(backup.config, errors="surrogateescape"), vmid).current
         try:
-            file = _plan(host, vmid, stored, old, request, is_root=authority.is_root)
+            file = plan_config(host, vmid, stored, old, request, is_root=authority.is_root)
             kept_mounts = _authorize(host, file.current, replaced, request, authority)
             points = list(options.mount_points(file.current.values))
             saved = {point.key for point in options.mount_points(stored.values) if point.backup}
@@ -139,7 +139,7 @@ def restore_container(
         make_template(host, vmid)
 
 
-def _plan(
+def plan_config(
     host: Host, vmid: int, stored: KeyValues, old: KeyValues, request: RestoreOptions, *, is_root: bool
 ) -> GuestFile:
     """Build the new config key by key, so that it has nothing that was not checked. Raises ValueError."""

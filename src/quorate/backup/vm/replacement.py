@@ -118,7 +118,7 @@ class Replacement:
         return True
 
     def _roll_back(self) -> None:
-        """After the switch, no unused disk is new and the lock is gone, so this does nothing."""
+        """After the switch, no unused disk is new and the config has options, so this does nothing."""
         host, vmid = self._host, self._vmid
         try:
             file = read_config(host, vmid)
@@ -129,7 +129,7 @@ class Replacement:
             for key in added:
                 if self._free(values[key]):
                     del values[key]
-            if self._old is None and values.get("lock") == LOCK and not any(key in values for key in UNUSED):
+            if self._old is None and dict(values) == {"lock": LOCK}:
                 host.cfs.remove(path_of(host.node, "qemu", vmid))
             elif added:
                 write_config(host, vmid, file)

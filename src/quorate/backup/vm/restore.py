@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import field
 from pathlib import Path
@@ -63,6 +63,8 @@ class RestoreOptions:
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Options that replace the stored ones; no drives."""
     isolate: Isolation | None = None
+    map_storage: Callable[[str], str] = str
+    """Without ``storage``: returns the target for a disk's original storage."""
 
 
 class Authority(Protocol):
@@ -134,6 +136,20 @@ def restore_vm(
         make_template(host, vmid)
 
 
+def preview_vm(
+    host: Host, vmid: int, archive: Path | StoredBackup, options: RestoreOptions
+) -> tuple[GuestFile, dict[str, int]]:
+    """Run the checks of root's `restore_vm` to a free VMID; return the config and each new volume's size."""
+    with _opened(host, archive) as saved:
+        header = saved.header
+    file, disks = _plan(host, vmid, header, options)
+    _override(host, file, options)
+    _check_storages(Storages(host), disks)
+    return file, {
+        key: 0 if each.device is None else header.devices[each.device].size for key, each in disks.items()
+    }
+
+
 def _plan(
     host: Host, vmid: int, header: Header, options: RestoreOptions
 ) -> tuple[GuestFile, dict[str, _NewDisk]]:
@@ -149,7 +165,7 @@ def _plan(
         if key in values and key not in maps and (drive := Drive.parse(values[key])).is_cloud_init:
             maps[key] = DiskMap("", (drive.volume or "").partition(":")[0], drive.format)
     for key, (device, storage, form) in maps.items():
-        target = options.storage or storage or DEFAULT_STORAGE
+        target = options.storage or options.map_storage(storage or DEFAULT_STORAGE)
         is_possible = form in (TPM_FORMATS if key == tpm.KEY else FORMATS)
         disks[key] = _NewDisk(target, form if is_possible else "raw", numbers.get(device))
         drive = Drive.parse(values[key]).with_options(f"{target}:{0 if device else 'cloudinit'}", format=None)
@@ -183,6 +199,13 @@ def _override(host: Host, file: GuestFile, options: RestoreOptions) -> None:
             values[key] = value
 
 
+def _check_storages(storages: Storages, disks: Mapping[str, _NewDisk]) -> None:
+    for storage in sorted({disk.storage for disk in disks.values()}):
+        if "images" not in storages.storage(storage).contents:
+            raise BackupError(f"Content type 'images' is not available on storage '{storage}'")
+        storages.disk_format(storage)
+
+
 def _allocate(
     host: Host,
     vmid: int,
@@ -194,9 +217,7 @@ def _allocate(
 ) -> dict[int, str]:
     """Allocate the volumes and put them into the config; return those with data by device number."""
     storages, values, written = Storages(host), file.current.values, {}
-    for storage in {disk.storage for disk in disks.values()}:
-        if "images" not in storages.storage(storage).contents:
-            raise BackupError(f"Content type 'images' is not available on storage '{storage}'")
+    _check_storages(storages, disks)
     for key, (storage, preferred, device) in disks.items():
         drive, form = Drive.parse(values[key]), storages.disk_format(storage, preferred)
         if device is not None:

@@ -27,6 +27,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
 from quorate.cli.commands.pvesm.files import file_commands
+from quorate.cli.commands.pvesm.recovery import recovery_commands
 from quorate.cli.commands.pvesm.repositories import repository_commands, with_recovery_sheet
 from quorate.cli.commands.pvesm.scan import scan_commands
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, in_caller
@@ -115,8 +116,9 @@ def build_tree(settings: Settings) -> CommandTree:
             *backup_commands(settings),
             *file_commands(settings),
             *repository_commands(settings),
+            *recovery_commands(settings),
         ],
-        older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),
+        older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "cifsscan", "help"),
     )
 
 
@@ -144,7 +146,17 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
     yield command(1, "alloc", _allocate, _ALLOCATE.description, _ALLOCATE.parameters, words)
     removal = {key: _REMOVE.parameters[key] for key in ("delay", "force")}
     yield command(1, "free", _free, _REMOVE.description, {**removal, **_VOLUME})
-    yield command(1, "list", _list, "Show the volumes of a storage.", _LIST.parameters, ("storage",))
+    origin = Boolean(
+        description="Add a column with each backup's origin. Default: on a terminal.", optional=True
+    )
+    yield command(
+        1,
+        "list",
+        _list,
+        "Show the volumes of a storage.",
+        {**_LIST.parameters, "origin": origin},
+        ("storage",),
+    )
     yield command(1, "path", _path, "Print the path of a volume.", _VOLUME)
     size = String(description="New size in KiB, or with M or G in MiB or GiB.", pattern=SIZE_PATTERN)
     text = "Grow a disk that no running guest uses. 'qm resize' also does it for one that runs."
@@ -237,18 +249,29 @@ def _measured(settings: Settings) -> dict[str, Status]:
 
 
 def _list(settings: Settings, params: dict[str, Any]) -> int:
+    has_origin = params.pop("origin", None)
     rows: Any = call(settings, _LIST, {"node": local_node(), **params})
+    if has_origin is None:  # scripts expect the VMID in the last column
+        has_origin = sys.stdout.isatty() and any(row["content"] == "backup" for row in rows)
     names = max((len(row["volid"]) for row in rows), default=0)
     sizes = max((len(str(row["size"])) for row in rows), default=0)
     form = f"{{:<{names}}} {{:<7}} {{:<9}} {{:>{sizes}}}"
-    print(f"{form.format('Volid', 'Format', 'Type', 'Size')} VMID")
     owned = [row for row in rows if "vmid" in row]
+    width = max([len("VMID"), *(len(str(row["vmid"])) for row in owned)])
+    last = f"{{:<{width}}} {{}}" if has_origin else "{}"
+    print(form.format("Volid", "Format", "Type", "Size"), last.format("VMID", "Origin"))
     for row in sorted(owned, key=lambda row: str(row["volid"])):
-        print(f"{form.format(row['volid'], row['format'], row['content'], row['size'])} {row['vmid']}")
+        first = form.format(row["volid"], row["format"], row["content"], row["size"])
+        print(first, last.format(row["vmid"], _origin(row)))
     others = [row for row in rows if "vmid" not in row]
     for row in sorted(others, key=lambda row: (str(row["format"]), str(row["volid"]))):
         print(form.format(row["volid"], row["format"], row["content"], row["size"]))
     return 0
+
+
+def _origin(row: Mapping[str, str]) -> str:
+    origin = row.get("origin", "unknown" if row["content"] == "backup" else "-")
+    return f"{origin}:{row['origin-cluster'][:8]}" if origin == "other-cluster" else origin
 
 
 def _allocate(settings: Settings, params: dict[str, Any]) -> int:

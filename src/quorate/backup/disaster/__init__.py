@@ -1,0 +1,1 @@
+"""Disaster recovery: restores the guests that a lost cluster last had."""

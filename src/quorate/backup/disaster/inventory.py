@@ -1,0 +1,207 @@
+"""Finds the clusters and their backups on a repository or a directory. Raises BackupError, StorageError."""
+
+from __future__ import annotations
+
+import re
+import tarfile
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from quorate.backup import cluster_config
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import Stamp, read_stamps
+from quorate.backup.archives.reading import open_archive
+from quorate.backup.disaster.planner import (
+    Choice,
+    Cluster,
+    GuestBackup,
+    SavedConfig,
+    choose_guests,
+    unassigned_backups,
+)
+from quorate.backup.disaster.saved_config import parse_config, read_dump
+from quorate.backup.errors import BackupError
+from quorate.backup.restic.cluster_config import PREFIX
+from quorate.backup.restic.store import StoredBackup
+from quorate.backup.target import open_storage
+from quorate.backup.vma.reader import read_header
+from quorate.cfs.guest_records.backup_status import read_periods
+from quorate.cfs.guest_records.identity import read_cluster_id, read_identity
+from quorate.config.guest import DIRECTORIES
+from quorate.configdb import backups as dumps
+from quorate.node.host import Host
+from quorate.storage.archive_names import parse_snapshot_name
+from quorate.storage.backends.restic.process import ResticError
+from quorate.storage.backends.restic.repository import Repository
+
+MAX_DAMAGED: Final = 5
+"""Unreadable configurations of one cluster after which no older one is tried."""
+MAX_ZONE_DIFFERENCE: Final = 26 * 3600
+_ID: Final = re.compile(r"[0-9a-f]{32}")
+
+
+class _Dump(NamedTuple):
+    cluster: str
+    node: str
+    time: int
+    name: str
+    read: Callable[[], bytes]
+
+
+class Inventory:
+    """What a storage has. ``until``: ignore all that was saved later."""
+
+    def __init__(self, host: Host, storage: str, until: int | None = None) -> None:
+        self._host, self.storage, self._target = host, storage, open_storage(host, storage)
+        self._unrecorded = 0
+        if self._target.repository is not None:
+            self._unrecorded = len(self._target.repository.repository.read_catalog().unrecorded)
+            items = list(_list_repository(self._target.repository.repository))
+        else:
+            assert self._target.directory is not None
+            items = list(_list_directory(self._target.directory))
+        items = [each for each in items if until is None or each.time <= until]
+        self._items = sorted(items, key=lambda each: each.time, reverse=True)
+
+    def clusters(self) -> list[Cluster]:
+        """Read each cluster's last configuration. The cluster with the newest backup comes first."""
+        ids = dict.fromkeys(each.cluster for each in self._items if _ID.fullmatch(each.cluster))
+        return [cluster for each in ids for cluster in self._clusters_with(each)]
+
+    def guests(self, cluster: Cluster) -> list[Choice]:
+        cfs, destroyed = self._host.cfs, set()
+        backups = [each for each in self._items if isinstance(each, GuestBackup)]
+        newest = {each.identity: each for each in reversed(backups)}
+        backups = [
+            self._dated(each, cluster) if each.identity else each
+            for each in backups
+            if not each.identity or each is newest[each.identity]
+        ]
+        if cluster.id == read_cluster_id(cfs):
+            for vmid in {each.vmid for each in backups}:
+                destroyed |= {period.guest for period in read_periods(cfs, vmid)}
+                if present := read_identity(cfs, vmid):
+                    destroyed.discard(present.guest)
+        return choose_guests(cluster, backups, destroyed)
+
+    def warnings(self, cluster: Cluster, choices: Sequence[Choice]) -> Iterator[str]:
+        """Yield the reasons why the result of `guests` may be incomplete or outdated."""
+        yield from cluster.warnings
+        if self._unrecorded:
+            yield (
+                f"{self._unrecorded} snapshot(s) are not known to be complete, and are ignored:"
+                f" see 'pvesm help maintain'"
+            )
+        backups = (each for each in self._items if isinstance(each, GuestBackup))
+        if vmids := unassigned_backups(cluster, backups, choices):
+            yield (
+                f"newer backups with the ID {', '.join(map(str, vmids))} are of unknown origin, and are"
+                f" ignored: see 'pvesm list {self.storage} --origin 1'"
+            )
+
+    def volid(self, name: str) -> str:
+        return f"{self.storage}:backup/{name}"
+
+    def archive(self, backup: GuestBackup) -> Path | StoredBackup:
+        if (store := self._target.repository) is not None:
+            return StoredBackup(store.repository, store.repository.find(backup.name))
+        assert self._target.directory is not None
+        return self._target.directory.path / backup.name
+
+    def _clusters_with(self, cluster_id: str) -> list[Cluster]:
+        """A node that no newer configuration has as a member was removed or separated: list it apart."""
+        items = [each for each in self._items if each.cluster == cluster_id]
+        configs, warnings = dict[str, SavedConfig](), list[str]()
+        for dump in (each for each in items if isinstance(each, _Dump)):
+            if len(warnings) < MAX_DAMAGED and not any(dump.node in each.nodes for each in configs.values()):
+                try:
+                    configs[dump.node] = _read_config(dump)
+                except (BackupError, ResticError) as err:
+                    if isinstance(err, ResticError) and not err.is_damage:
+                        raise
+                    warnings.append(f"skipping the unreadable configuration '{dump.name}': {err}")
+        base = Cluster(id=cluster_id, last_backup=items[0].time, warnings=warnings)
+        return [
+            replace(
+                base, config=own, node=node, siblings=[each for each in configs.values() if each is not own]
+            )
+            for node, own in configs.items()
+        ] or [base]
+
+    def _dated(self, backup: GuestBackup, cluster: Cluster) -> GuestBackup:
+        """An archive's name has the local time of the lost node. Where the zone matters, read its header."""
+        directory, config = self._target.directory, cluster.config
+        if directory is None or config is None or backup.cluster != cluster.id:
+            return backup
+        if abs(backup.time - config.time) <= MAX_ZONE_DIFFERENCE:
+            with (
+                suppress(BackupError, tarfile.HeaderError),
+                open_archive(directory.path / backup.name) as stream,
+            ):
+                if (block := stream.peek(tarfile.BLOCKSIZE)).startswith(b"VMA\0"):
+                    return replace(backup, exact_time=read_header(stream).ctime)
+                return replace(
+                    backup, exact_time=int(tarfile.TarInfo.frombuf(block, "utf-8", "replace").mtime)
+                )
+        return backup
+
+
+def _list_repository(repository: Repository) -> Iterator[GuestBackup | _Dump]:
+    def read(stored: StoredBackup) -> bytes:
+        return stored.file(
+            max((name for name in stored.meta if name.endswith(dumps.SUFFIX)), default="a dump")
+        )
+
+    for each in repository.backups():
+        if each.name.startswith(PREFIX):
+            yield _Dump(
+                each.cluster, each.guest, each.time, each.name, partial(read, StoredBackup(repository, each))
+            )
+        elif (name := parse_snapshot_name(each.name)) and name.vmid and name.kind in DIRECTORIES:
+            identity = each.guest if _ID.fullmatch(each.guest) else ""
+            yield GuestBackup(
+                name=each.name,
+                kind=name.kind,
+                vmid=name.vmid,
+                time=each.time,
+                cluster=each.cluster,
+                identity=identity,
+            )
+
+
+def _list_directory(directory: BackupDirectory) -> Iterator[GuestBackup | _Dump]:
+    archives = directory.listing().archives
+    stamps = read_stamps(directory, [each.name for each in archives])
+    for each in archives:
+        if each.vmid and each.started and each.kind in DIRECTORIES:
+            cluster, identity = stamps[each.name] or Stamp()
+            yield GuestBackup(
+                name=each.name,
+                kind=each.kind,
+                vmid=each.vmid,
+                time=each.time,
+                cluster=cluster,
+                identity=identity,
+            )
+    top = directory.path / cluster_config.DIRECTORY
+
+    def list_dumps() -> dict[Path, list[dumps.Backup]]:
+        return {node: dumps.listed(node) for node in top.iterdir() if node.is_dir()} if top.exists() else {}
+
+    for node, listed in directory.guarded(f"list '{top}'", list_dumps).items():
+        stamps = read_stamps(BackupDirectory(node), [dump.path.name for dump in listed])
+        for path, time, _ in listed:
+            read = partial(directory.guarded, f"read '{path}'", path.read_bytes)
+            yield _Dump((stamps[path.name] or Stamp()).cluster, node.name, time, str(path), read)
+
+
+def _read_config(dump: _Dump) -> SavedConfig:
+    with tempfile.TemporaryFile() as file:  # nameless, since it has the cluster's keys
+        file.write(dump.read())
+        file.flush()
+        return parse_config(read_dump(Path(f"/proc/self/fd/{file.fileno()}")), dump.node, dump.time)
