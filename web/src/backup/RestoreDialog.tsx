@@ -16,6 +16,7 @@ import { checkVmid } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import type { Volume } from "../shared/forms/pickers";
+import { isForeign, originText } from "./origin";
 
 export interface ArchiveProps {
   node: string;
@@ -66,6 +67,7 @@ export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactEl
     >
       {(errors) => (
         <>
+          {original && isForeign(archive) && <p>This backup was not made of the present {noun} {original.vmid}. Its origin: {originText(archive)}.</p>}
           {original && original.node !== node && (
             <p>
               This creates a new {noun} on {node}. To replace {noun} {original.vmid} instead, first migrate it from {original.node} to {node}.

@@ -101,6 +101,8 @@ const PRESENT: Readonly<Record<string, string>> = {
   qmmove: "Move disk of VM",
   qmigrate: "Migrate VM",
   qmrestore: "Restore VM",
+  recover: "Recover cluster",
+  recoverplan: "Check cluster recovery",
   buildtemplate: "Build template",
   vzcreate: "Create container",
   vzrestore: "Restore container",

@@ -8,8 +8,11 @@ import { usePolled } from "../api/hooks";
 import type { Live } from "../api/live";
 import type { ResultOf } from "../api/operations";
 import { useRights } from "../api/rights";
+import { current } from "../api/session";
 import { useTasks } from "../app/tasksContext";
+import { isForeign, originText } from "../backup/origin";
 import { PruneDialog } from "../backup/PruneDialog";
+import { RecoverDialog } from "../backup/RecoverDialog";
 import { useArchiveActions } from "../backup/useArchiveActions";
 import { bytes, time } from "../logic/format";
 import { formatRoute } from "../logic/route";
@@ -25,7 +28,7 @@ import { BuildDialog, IndexDialog, OciDialog } from "./TemplateDialogs";
 
 type Volume = ResultOf<"GET", "/nodes/{node}/storage/{storage}/content">[number];
 
-const TOOLS = { Prune: PruneDialog, "Build Debian template": BuildDialog, "Download from index": IndexDialog, "Pull OCI image": OciDialog };
+const TOOLS = { Prune: PruneDialog, "Recover cluster": RecoverDialog, "Build Debian template": BuildDialog, "Download from index": IndexDialog, "Pull OCI image": OciDialog };
 
 /** How long the dialog waits for a removal, so that it can show a failure itself. */
 const REMOVE_SECONDS = 5;
@@ -58,11 +61,12 @@ export function Content({ node, status, content, revision, live }: Props): React
   const path = `/storage/${storage}`;
   const label = CONTENT_LABELS[content] ?? content;
   const guests = new Map(live.resources.flatMap((resource) => (resource.vmid === undefined ? [] : [[resource.vmid, resource] as const])));
-  const guestOf = ({ vmid }: Volume): Live["resources"][number] | undefined => (vmid === undefined ? undefined : guests.get(vmid));
+  const guestOf = (volume: Volume): Live["resources"][number] | undefined => (volume.vmid === undefined || isForeign(volume) ? undefined : guests.get(volume.vmid));
   const mayRemove = status.type !== "iscsi" && rights.on(path, "Datastore.Allocate"); // LUNs belong to the target
   const mayAddTemplate = content === "vztmpl" && rights.on(path, "Datastore.AllocateTemplate");
   const offered: [keyof typeof TOOLS, boolean][] = [
     ["Prune", content === "backup" && mayRemove],
+    ["Recover cluster", content === "backup" && current()?.username === "root@pam"],
     ["Build Debian template", mayAddTemplate],
     ["Download from index", mayAddTemplate],
     ["Pull OCI image", mayAddTemplate && rights.on(`/nodes/${node}`, "Sys.AccessNetwork")],
@@ -83,6 +87,7 @@ export function Content({ node, status, content, revision, live }: Props): React
   const columns: (Column<Volume> | false)[] = [
     { label: "Name", show: nameOf, by: nameOf, isLong: true },
     (isDisk || content === "backup") && { label: "Guest", show: showGuest, by: (volume) => volume.vmid ?? 0 },
+    content === "backup" && { label: "Origin", show: originText, by: originText },
     content === "backup" && { label: "Notes", show: (volume) => [volume.protected && "Protected.", volume.notes].filter(Boolean).join(" ") || "–", isLong: true },
     { label: "Format", show: (volume) => volume.format },
     { label: "Size", show: (volume) => bytes(volume.size), by: (volume) => volume.size },

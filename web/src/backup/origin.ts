@@ -1,0 +1,14 @@
+/* Whose backup it is: former guests and other clusters use the same VMIDs. */
+
+import type { ResultOf } from "../api/operations";
+
+type Volume = ResultOf<"GET", "/nodes/{node}/storage/{storage}/content">[number];
+
+export function isForeign({ origin }: Volume): boolean {
+  return origin === "former-guest" || origin === "other-cluster";
+}
+
+export function originText(volume: Volume): string {
+  const labels = { "present-guest": "Present guest", "former-guest": "Former guest", "other-cluster": `Other cluster (${volume["origin-cluster"]?.slice(0, 8) ?? ""})` };
+  return volume.origin ? labels[volume.origin] : "Unknown";
+}
