@@ -549,6 +549,7 @@ MODULES: Final = {
     "quorate.ha.engine.rules": "quorate.ha.engine.placement.rules",
     "quorate.ha.engine.schedulers": "quorate.ha.engine.placement.schedulers",
     "quorate.ha.engine.selection": "quorate.ha.engine.placement.selection",
+    "quorate.health.checks": "quorate.doctor.checks.table",
     "quorate.health.guest_troubles": "quorate.doctor.checks.guests",
     "quorate.health.mutes": "quorate.cfs.health_mutes",
     "quorate.host": "quorate.node",
@@ -722,6 +723,11 @@ MODULES: Final = {
 
 NAMES: Final = {
     "quorate.doctor.checks.containers:config_findings": "quorate.guests.lxc.run.check:config_findings",
+    **_moved("quorate.doctor.gather", "quorate.compat.doctor_facts", "gather"),
+    **_moved("quorate.doctor.storages", "quorate.compat.doctor_facts", "StorageChecks"),
+    **_moved("quorate.health.checks", "quorate.doctor.checks.node", "LOCAL_SECONDS"),
+    **_moved("quorate.health.checks", "quorate.doctor.storage_rules", "FULL_SHARE"),
+    **_moved("quorate.health.checks", "quorate.health.monitor", "COVERED_ELSEWHERE"),
     "quorate.guests.qemu.host.cpus:affinity_prefix": "quorate.compat.start_steps:affinity_prefix",
     "quorate.guests.qemu.host.host_resources:prepare_resources": "quorate.compat.start_steps:prepare_resources",
     "quorate.guests.qemu.host.node_checks:node_problems": "quorate.compat.start_steps:node_problems",

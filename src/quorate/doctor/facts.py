@@ -157,7 +157,7 @@ class VmFinding:
 class StorageState:
     """A storage of this node. ``failure``: why it is inactive. ``missing_tools``: each with its package.
 
-    ``warnings``: about a thin pool, each with the command that extends it.
+    ``warnings``: about a thin pool, each with the command that extends it, if that is known.
     """
 
     name: str
@@ -166,6 +166,7 @@ class StorageState:
     mountpoint: str | None = None
     missing_tools: Mapping[str, str] = field(default_factory=dict)
     warnings: Mapping[str, str] = field(default_factory=dict)
+    used_share: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,14 +26,13 @@ from quorate.corosync.conf_verify import resolve
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.corosync.links import read_links, read_quorum
 from quorate.doctor import members
-from quorate.doctor.disks import read_disks, stuck_shares
+from quorate.doctor.disks import read_disks
 from quorate.doctor.facts import Device, Disk, Facts, Failure, Link, Other, Quorum, Readdress
 from quorate.doctor.member_rules import UNKNOWN_KEY
 from quorate.doctor.mounted import Pve, read_pve, read_versions
 from quorate.doctor.renames import unfinished_renames
 from quorate.doctor.senders import senders
 from quorate.doctor.services import probe_api, read_stopped_units
-from quorate.doctor.storages import StorageChecks
 from quorate.node.background_call import Look
 from quorate.node.host import Host
 
@@ -43,15 +42,12 @@ MEMBERS_SECONDS: Final = 18.0
 """Timeout shared by all other nodes; allows for two unresponsive addresses each."""
 
 
-def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
-    """Collect all facts, by default within 30 s even if checks hang. ``timeout``: for local checks."""
+def gather_with_strangers(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
+    """Collect the facts about all nodes, and find the other hosts that send to Corosync."""
     heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + timeout
-    storages, stuck = StorageChecks(host), Look(functools.partial(stuck_shares, host.settings))
-    facts = gather_cluster(host, timeout)
-    facts = replace(facts, strangers=heard.result(end) or (), stuck=stuck.result(end) or ())
-    calls = {"the shares": stuck, "who sends to Corosync": heard}
-    failures = [f"{name}: {call.failure}" for name, call in calls.items() if call.failure]
-    return storages.added_to(replace(facts, unchecked=[*facts.unchecked, *failures]))
+    facts = replace(gather_cluster(host, timeout), strangers=heard.result(end) or ())
+    failures = [f"who sends to Corosync: {heard.failure}"] if heard.failure else []
+    return replace(facts, unchecked=[*facts.unchecked, *failures])
 
 
 def gather_cluster(host: Host, timeout: float, only: Container[str] | None = None) -> Facts:

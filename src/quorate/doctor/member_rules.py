@@ -39,7 +39,7 @@ def member_troubles(facts: Facts) -> Iterator[Trouble]:
             yield _dead_address(facts, name, node)
         else:
             yield from _ssh(facts, name, node)
-            yield from _api(facts, name, node)
+            yield from api_troubles(facts, name, node)
 
 
 def stopped_services(facts: Facts) -> Iterator[Trouble]:
@@ -117,7 +117,7 @@ def _ssh(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
         yield Trouble(Kind.SSH_REFUSED, evidence, update, f"node/{name}")
 
 
-def _api(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
+def api_troubles(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
     failure = node.api_failure
     if node.online and failure and failure.in_pvedaemon:
         if "pvedaemon" not in _stopped_units(facts, name):

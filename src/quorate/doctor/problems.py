@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
@@ -785,3 +786,8 @@ class Trouble:
 
     def __post_init__(self) -> None:
         assert self.commands or not self.destructive, "a destructive command must not come first"
+
+
+def failed_checks(texts: Iterable[str]) -> list[Trouble]:
+    """Report what could not be checked. Each text names the check and the cause."""
+    return [Trouble(Kind.CHECK_FAILED, text, ("pvecm doctor",)) for text in texts]

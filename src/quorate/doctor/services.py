@@ -36,6 +36,14 @@ def read_stopped_units(host: Host) -> dict[str, str]:
     return stopped
 
 
+def start_time(host: Host, service: str) -> float | None:
+    """Return when systemd started a service; None if it is stopped. Runs no command."""
+    try:
+        return host.settings.at(f"/run/systemd/units/invocation:{service}.service").lstat().st_mtime
+    except FileNotFoundError:
+        return None
+
+
 def parse_stopped_units(output: str) -> dict[str, str]:
     """Return the state of each installed unit that is neither running nor starting (see `SHOW_UNITS`)."""
     stopped = {}

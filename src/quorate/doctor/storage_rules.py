@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from typing import Final
 
 from quorate.doctor.advice import manual
 from quorate.doctor.facts import Facts
 from quorate.doctor.problems import Kind, Trouble
+
+FULL_SHARE: Final = 0.95
 
 
 def storage_troubles(facts: Facts) -> Iterator[Trouble]:
@@ -43,10 +46,14 @@ def storage_troubles(facts: Facts) -> Iterator[Trouble]:
                 f"storage/{facts.node}/{storage.name}",
             )
         for warning, command in storage.warnings.items():
-            commands = (f"pvesm list {storage.name}", f"{command}  # if 'vgs' shows free space")
+            extend = f"{command}  # if 'vgs' shows free space" if command else "pvecm doctor"
+            commands = (f"pvesm list {storage.name}", extend)
             yield Trouble(
                 Kind.THIN_POOL_FULL, f"{subject}: {warning}", commands, f"storage/{facts.node}/{storage.name}"
             )
+        if storage.used_share >= FULL_SHARE and not storage.warnings:
+            evidence, listing = f"{subject}: {storage.used_share:.0%} is used", f"pvesm list {storage.name}"
+            yield Trouble(Kind.STORAGE_FULL, evidence, (listing,), f"storage/{facts.node}/{storage.name}")
     for pool, health in facts.zfs_pools.items():
         if health != "ONLINE":
             status = f"zpool status -v {shlex.quote(pool)}"

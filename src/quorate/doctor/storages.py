@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
-from dataclasses import replace
-from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
-from quorate.doctor.checks import zfs
-from quorate.doctor.facts import Facts, StorageState
-from quorate.node.background_call import Look
+from quorate.doctor.facts import StorageState
 from quorate.node.host import Host
+from quorate.node.usage import Space
+from quorate.protection.snapshot import used_share
 from quorate.storage.backends.lvm.thin_alerts import Level
 from quorate.storage.disks import smart
 from quorate.storage.disks.devices import read_devices
@@ -28,30 +25,6 @@ QUERY_TIMEOUT: Final = 8.0
 TIMEOUT: Final = QUERY_TIMEOUT + 6.0
 """Seconds for all of it; the last round of queries may start just before its timeout."""
 ZFS_STATISTICS: Final = "/proc/spl/kstat/zfs"
-
-
-class StorageChecks:
-    """Starts all checks at once, in the background."""
-
-    def __init__(self, host: Host) -> None:
-        self._deadline = time.monotonic() + TIMEOUT
-        self._storages = Look(partial(read_storages, host))
-        self._pools = Look(partial(read_pools, host))
-        self._pool_troubles = Look(partial(zfs.diagnose, host))
-        self._disks = Look(partial(read_failing_disks, host))
-
-    def added_to(self, facts: Facts) -> Facts:
-        looks: dict[str, Look[Any]] = {"the ZFS pools": self._pools, "SMART": self._disks}
-        looks["ZFS's error counts"] = self._pool_troubles
-        if facts.mounted:
-            looks["the storages"] = self._storages
-            facts = replace(facts, storages=self._storages.result(self._deadline) or ())
-        pools, disks = self._pools.result(self._deadline), self._disks.result(self._deadline)
-        facts = replace(facts, zfs_troubles=self._pool_troubles.result(self._deadline) or ())
-        unchecked = [f"{name}: {look.failure}" for name, look in looks.items() if look.failure]
-        return replace(
-            facts, zfs_pools=pools or {}, failing_disks=disks or {}, unchecked=[*facts.unchecked, *unchecked]
-        )
 
 
 def read_storages(host: Host) -> list[StorageState]:
@@ -100,11 +73,13 @@ def _state(status: Status, storage: Storage) -> StorageState:
     )  # a failed activation appends its cause
     if storage.kind == "dir" and mountpoint is None and is_created_on_use and is_only_missing:
         error = None
+    space = status.space if isinstance(status.space, Space) else Space(0, 0)
     return StorageState(
         name=status.storage.name,
         failure=str(error or ""),
         read_only=status.read_only,
         mountpoint=mountpoint,
+        used_share=used_share(storage.kind, space.total, space.used),
         missing_tools={tool: PACKAGES[tool] for tool in missing_tools(storage)},
         warnings={gauge.text: gauge.command for gauge in status.gauges if gauge.level() is not Level.OK},
     )

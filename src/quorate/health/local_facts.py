@@ -11,6 +11,7 @@ from quorate.backup.job_state import read_state, with_result
 from quorate.backup.jobs import read_jobs
 from quorate.base.process.commands import run_command
 from quorate.doctor.checks.table import SLOW
+from quorate.doctor.services import start_time
 from quorate.guests.replication.status import read_status as read_replication
 from quorate.ha.watchdog.client import UNIT
 from quorate.ha.watchdog.kernel import Kernel
@@ -34,8 +35,8 @@ def collect_facts(
     settings, reach = host.settings, Reach(host.settings)
     return NodeFacts(
         bridges=sorted(path.parent.name for path in settings.at("/sys/class/net").glob("*/bridge")),
-        has_crm=_is_started(host, "pve-ha-crm"),
-        has_scheduler=_is_started(host, "pvescheduler"),
+        has_crm=start_time(host, "pve-ha-crm") is not None,
+        has_scheduler=start_time(host, "pvescheduler") is not None,
         watchdog_problem=_watchdog_problem(host),
         failing_jobs=[status.job.id for status in read_replication(host) if status.state.fail_count],
         missing_archives=missing_archives,
@@ -48,10 +49,6 @@ def collect_facts(
         deliveries=_deliveries(host, reach),
         can_notify=reach.blocker(health_event(host, "", "", Severity.ERROR)) is None,
     )
-
-
-def _is_started(host: Host, service: str) -> bool:
-    return host.settings.at(f"/run/systemd/units/invocation:{service}.service").is_symlink()
 
 
 def _deliveries(host: Host, reach: Reach) -> dict[str, Mapping[str, Any]]:

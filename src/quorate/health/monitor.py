@@ -10,11 +10,10 @@ from typing import Final
 from quorate.base.records import Record
 from quorate.doctor.checks.guests import guest_troubles
 from quorate.doctor.checks.ha import is_configured
-from quorate.doctor.checks.table import QUICK, Check
+from quorate.doctor.checks.table import CHECKS, QUICK, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.start.published import PublishedChecks
 from quorate.health.arrivals import Arrivals
-from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
 from quorate.health.findings import Finding, to_findings
 from quorate.health.local_facts import collect_facts
 from quorate.health.notifier import Notifier
@@ -37,6 +36,12 @@ IDLE_POLL: Final = 2.0
 BUSY_POLL: Final = 0.1
 PEER_TIMEOUT: Final = 30.0
 """Seconds that a refresh waits for the other nodes' start checks."""
+COVERED_ELSEWHERE: Final = frozenset(
+    {
+        *(Kind.NO_QUORUM, Kind.NODE_OFFLINE),  # by the verdict, without delay
+        *(Kind.HA_NO_FAILOVER, Kind.HA_MEMORY, Kind.BACKUP_UNAVAILABLE),  # for each guest
+    }
+)
 _START_FACTS: Final = frozenset(
     (
         Kind.STORAGE_INACTIVE,
@@ -59,7 +64,7 @@ class Monitor:
             Check("the node's facts", self._publish_facts, interval=QUICK),
             Check("the guests", self._assess, interval=QUICK),
         )
-        self._runner = Runner(host, (*CHECKS, *own))
+        self._runner = Runner(host, (*(check for check in CHECKS if not check.is_deep), *own))
         self._record = Record(host.settings.at(SINCE_FILE), version=VERSION, mode=0o644, durable=False)
         self._since: dict[str, int] = (
             self._record.read_if_valid(
@@ -162,13 +167,7 @@ class Monitor:
         facts = collect_facts(host, self._found(Kind.BACKUP_UNAVAILABLE), self._found(Kind.REPLICA_MISSING))
         facts = replace(facts, missing_copies=self._found(Kind.BACKUP_UNAVAILABLE, by_part=True))
         self._publish({node_facts.KEY: facts.to_value()})
-        if facts.has_crm or not is_configured(host):
-            return []
-        return [
-            Trouble(
-                Kind.SERVICE_DOWN, f"pve-ha-crm on {host.node}: inactive", ("systemctl start pve-ha-crm",)
-            )
-        ]
+        return []
 
     def _assess(self, host: Host) -> list[Trouble]:
         self._guests = {}  # unknown if this fails

@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.doctor.checks.table import QUICK, REGULAR, SLOW, Check
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import Trouble, failed_checks
 from quorate.health.child import Child, Outcome, attempt
 from quorate.node.host import Host
 
@@ -68,7 +68,7 @@ class Runner:
         for slot in self.slots:
             yield from slot.troubles
             if slot.failure:
-                yield Trouble(Kind.CHECK_FAILED, f"{slot.check.subject}: {slot.failure}", ("pvecm doctor",))
+                yield from failed_checks([f"{slot.check.subject}: {slot.failure}"])
 
     def _start(self, slot: Slot, now: float) -> None:
         slot.due = now + CONFIRM_SECONDS

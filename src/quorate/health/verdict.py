@@ -14,11 +14,10 @@ from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import State, cluster_state_of
 from quorate.config.availability.ha import resource_id
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.doctor.silence import SILENCE_SECONDS as SILENCE_SECONDS, silent_node
 from quorate.health.findings import Finding, merge, to_findings
 from quorate.health.reports import Report, read_reports
 
-SILENCE_SECONDS: Final = 90
-"""A report's maximum age; longer than a restart of the daemon and its longest interval together."""
 COUNTS: Final = ("total", "protected", "at-risk", "unknown", "without-ha", "without-backup", "local-only")
 _ORDER: Final = {kind.name: index for index, kind in enumerate(Kind)}
 
@@ -138,8 +137,7 @@ class Verdict:
             if node in self.reports:
                 age = self.now - self.reports[node].time
                 evidence = f"the last report of {node} is {age} s old, or the clocks differ"
-            commands = (f"{node}# systemctl status pve-health", f"{node}# pvecm doctor")
-            yield self._finding(Trouble(Kind.NODE_SILENT, evidence, commands, f"node/{node}"), [node])
+            yield self._finding(silent_node(node, evidence), [node])
 
     def _finding(self, trouble: Trouble, nodes: Iterable[str]) -> Finding:
         """Date a problem by the last report of ``nodes``."""

@@ -90,7 +90,7 @@ class Snapshot:
     def used_share(self, node: str, name: str) -> float:
         """Return how full a storage is; 0 if that is unknown, or cannot affect its volumes."""
         total, used = self.space(node, name) or (0, 0)
-        return used / total if total and self.state.storages[name].kind not in _PREALLOCATED else 0.0
+        return used_share(self.state.storages[name].kind, total, used) if total else 0.0
 
     def start_result(self, vmid: int, node: str) -> StartResult:
         """Return what ``node`` has published about a managed guest's recovery there."""
@@ -126,6 +126,11 @@ class Snapshot:
         for bridge in sorted(filter(None, bridges)):
             if node in self.facts and bridge not in self.facts[node].bridges:
                 yield f"bridge '{bridge}' does not exist on {node}"
+
+
+def used_share(kind: str, total: int, used: int) -> float:
+    """Return how full a storage of this type is; 0 if that cannot affect its volumes."""
+    return used / total if total and kind not in _PREALLOCATED else 0.0
 
 
 def _storages_in(config: Mapping[str, str]) -> list[str]:

@@ -7,7 +7,7 @@ import pytest
 
 from quorate.api.http.exposition import exposition
 from quorate.api.operations.nodes.metrics import guest_protection
-from quorate.backup import journal, status
+from quorate.backup import journal, overview, status
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.job_state import JobState, write_state
 from quorate.backup.restore_test import records
@@ -16,7 +16,7 @@ from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
 from quorate.cfs.client import Cfs, Member
 from quorate.cfs.state import ClusterState, State
-from quorate.doctor.checks.archives import check_archives
+from quorate.doctor.checks.archives import check_archives, check_left_archives
 from quorate.doctor.checks.backup import check_backups
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.node.host import Host
@@ -172,3 +172,16 @@ def test_verification_counts_only_for_the_last_backup_and_a_missing_file_is_repo
     assert check_archives(host) == []
     last.unlink()
     assert [each.subject for each in check_archives(host)] == ["guest/100"]
+
+
+def test_frequent_check_of_archives_reads_no_record_of_another_nodes_guest(world, monkeypatch):
+    host, read = host_of(world), []
+    status.record_success(host.cfs, 100, 5, f"nas:backup/{world.old_backup(1).name}.gz", "n1")
+    guests = {**host.cfs.guests(), 100: host.cfs.guests()[100]._replace(node="n2")}
+    monkeypatch.setattr(Cfs, "guests", lambda _: guests)
+    set_state(monkeypatch, host)
+    monkeypatch.setattr(
+        overview, "read_status", lambda cfs, vmid: read.append(vmid) or status.read_status(cfs, vmid)
+    )
+    assert (check_archives(host), 100 in read) == ([], False)
+    assert [each.subject for each in check_left_archives(host)] == ["guest/100"]

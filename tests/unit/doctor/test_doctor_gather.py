@@ -13,10 +13,10 @@ import pytest
 
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
+from quorate.compat.doctor_facts import gather
 from quorate.doctor import members
 from quorate.doctor.disks import read_disks, shares
 from quorate.doctor.facts import Device, Quorum
-from quorate.doctor.gather import gather
 from quorate.doctor.members import read_answer
 from quorate.doctor.mounted import Pve, knows_other_key, read_pve
 from quorate.doctor.rules import troubles
@@ -246,7 +246,9 @@ def test_a_host_where_nothing_is_installed(tmp_path: Path) -> None:
 
 
 def test_slow_check_gets_the_time_that_is_asked_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.doctor.gather.stuck_shares", lambda _: time.sleep(0.5) or ["/mnt/pve/nas"])
+    monkeypatch.setattr(
+        "quorate.compat.doctor_facts.stuck_shares", lambda _: time.sleep(0.5) or ["/mnt/pve/nas"]
+    )
     host = member(tmp_path, Result(127))
     assert "the shares: no answer in time" in gather(host, 0.01).unchecked
     assert gather(host, 60).stuck == ["/mnt/pve/nas"]

@@ -11,7 +11,7 @@ from quorate.base.settings import Settings
 from quorate.corosync.conf import parse
 from quorate.doctor import members, services
 from quorate.doctor.facts import Answer, Failure, Link, Other
-from quorate.doctor.gather import gather
+from quorate.doctor.gather import gather_with_strangers
 from quorate.doctor.mounted import Pve
 from quorate.doctor.renames import unfinished_renames
 from quorate.doctor.rules import troubles
@@ -134,6 +134,6 @@ def test_removal_in_corosyncs_log_is_recognized_without_ssh(tmp_path, monkeypatc
     stopped = {"stopped": "corosync does not run: 'n1' was removed from the cluster"}
     monkeypatch.setattr("quorate.doctor.gather._corosync", lambda _host: stopped)
     host = Host(settings=settings, node="n1", run=lambda *_a, **_k: Result(255, "", "Permission denied"))
-    codes = {trouble.kind.name for trouble in troubles(gather(host))}
+    codes = {trouble.kind.name for trouble in troubles(gather_with_strangers(host))}
     assert "REMOVED_HERE" in codes
     assert not codes & {"COROSYNC_STOPPED", "SSH_REFUSED"}

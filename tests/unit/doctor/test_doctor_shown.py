@@ -11,6 +11,7 @@ from quorate.api.operations.nodes import doctor as operation
 from quorate.base.settings import Settings
 from quorate.cli.commands.pvecm.main import main
 from quorate.doctor import examination
+from quorate.doctor.checks import node
 from quorate.doctor.checks.table import Check
 from quorate.doctor.facts import Facts
 from quorate.doctor.problems import Kind, Trouble
@@ -23,10 +24,8 @@ FULL = {"votes": 1, "expected": 3, "needed": 2, "quorate": False}
 def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     """The facts that the next look finds."""
     facts: dict[str, object] = {}
-    monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
-    # The others need pmxcfs
-    checks = [check for check in examination.CHECKS if check.subject != "backups" and not check.is_deep]
-    monkeypatch.setattr(examination, "CHECKS", checks)
+    monkeypatch.setattr(node, "gather_with_strangers", lambda *_: Facts(node="n1", now=0.0, **facts))
+    monkeypatch.setattr(examination, "CHECKS", examination.CHECKS[:1])
     monkeypatch.setattr("quorate.cli.commands.pvecm.main.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected
     return facts

@@ -16,8 +16,32 @@ from quorate.storage.storages import Storages
 
 
 def check_archives(host: Host) -> list[Trouble]:
-    """Check those on this node's own storages, and its guests' on shared ones. Raises CfsError, OSError."""
+    """Check those of this node's guests, on its own and on shared storages. Raises CfsError, OSError."""
     if not host.cfs.exists(DIRECTORY):
+        return []
+    return _missing(host, {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node})
+
+
+def check_left_archives(host: Host) -> list[Trouble]:
+    """Check those that this node wrote for guests that are elsewhere now. Raises CfsError, OSError.
+
+    Only each guest's record shows them, so the cost grows with the whole cluster.
+    """
+    if not host.cfs.exists(DIRECTORY):
+        return []
+    others = (vmid for vmid, guest in host.cfs.guests().items() if guest.node != host.node)
+    return _missing(
+        host,
+        {
+            vmid
+            for vmid in others
+            if any(copy.node == host.node for copy in read_status(host.cfs, vmid).copies())
+        },
+    )
+
+
+def _missing(host: Host, vmids: set[int]) -> list[Trouble]:
+    if not vmids:
         return []
     storages, troubles = Storages(host), []
     shared = {
@@ -26,7 +50,7 @@ def check_archives(host: Host) -> list[Trouble]:
         if storage.shared and storage.is_for(host.node)
     }
     for guest, status in (
-        (each, copy) for each in read_protection(host.settings) for copy in each.watched_copies()
+        (each, copy) for each in read_protection(host.settings, vmids) for copy in each.watched_copies()
     ):
         vmid, archive = guest.vmid, status.archive or ""
         if host.node != status.node and (host.node != guest.node or status.target not in shared):

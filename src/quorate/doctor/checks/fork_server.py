@@ -6,6 +6,7 @@ import socket
 from typing import Final
 
 from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.services import start_time
 from quorate.forkserver.launcher import SOCKET
 from quorate.node.host import Host
 
@@ -13,7 +14,7 @@ TIMEOUT: Final = 5.0
 
 
 def check_fork_server(host: Host) -> list[Trouble]:
-    if not host.settings.at("/run/systemd/units/invocation:pvedaemon.service").is_symlink():
+    if start_time(host, "pvedaemon") is None:
         return []  # a stopped service has its own finding
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as client:
         client.settimeout(TIMEOUT)

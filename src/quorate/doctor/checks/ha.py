@@ -11,7 +11,7 @@ from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.config.maintenance.drain import drain_file
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.doctor.ha_stranded import stranded_guests
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble, failed_checks
 from quorate.ha.failing_moves import read_failing_moves
 from quorate.ha.failover_time import why_not_fast
 from quorate.ha.preview import Preview, list_names
@@ -62,6 +62,13 @@ def check_ha(host: Host, nodes: Container[str] | None = None) -> Checkup:
     )
     unchecked = (f"the effect of a failure of {list_names(pending)}: {cause}",) if pending else ()
     return Checkup((*stranded_guests(store, view), *diagnose(facts)), unchecked)
+
+
+def ha_troubles(host: Host, *, all_nodes: bool = False) -> list[Trouble]:
+    """Return the problems of the cluster and of this node, or of all nodes. Raises CfsError."""
+    checkup, own = check_ha(host, None if all_nodes else [host.node]), ("", CLUSTER, f"node/{host.node}")
+    troubles = [each for each in checkup.troubles if all_nodes or each.subject in own]
+    return troubles + failed_checks(checkup.unchecked)
 
 
 def check_fast_failover(host: Host) -> list[Trouble]:

@@ -4,31 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
+from quorate.doctor import storages
+from quorate.doctor.checks import zfs
 from quorate.doctor.checks.acme import check_acme
-from quorate.doctor.checks.archives import check_archives
+from quorate.doctor.checks.archives import check_archives, check_left_archives
 from quorate.doctor.checks.backup import check_backups
 from quorate.doctor.checks.block.iscsi import check_iscsi
 from quorate.doctor.checks.block.pools import POOLS_SECONDS, check_pools
 from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
 from quorate.doctor.checks.container_volumes import check_container_volumes
 from quorate.doctor.checks.containers import check_containers
+from quorate.doctor.checks.daemons import check_api, check_health_daemon, check_needed_daemons
 from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
 from quorate.doctor.checks.fork_server import check_fork_server
 from quorate.doctor.checks.guests import check_guests
-from quorate.doctor.checks.ha import CHECKUP_SECONDS, check_fast_failover
+from quorate.doctor.checks.ha import CHECKUP_SECONDS, check_fast_failover, ha_troubles
 from quorate.doctor.checks.lvm import check_lvm
+from quorate.doctor.checks.node import check_all_nodes, check_next_node, check_node
 from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
+from quorate.doctor.checks.partial_facts import by_rules
 from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
 from quorate.doctor.checks.shared_settings import check_shared_settings
-from quorate.doctor.checks.space import check_space
+from quorate.doctor.checks.storages import check_storages, measure_storages
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.doctor.checks.updates import (
     APT_SECONDS,
@@ -39,10 +44,10 @@ from quorate.doctor.checks.updates import (
 from quorate.doctor.checks.vm_devices import device_mismatches
 from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_configs, review_images, review_requirements
-from quorate.doctor.facts import Facts
+from quorate.doctor.disks import stuck_shares
+from quorate.doctor.gather import MEMBERS_SECONDS
 from quorate.doctor.merges import check_merges
 from quorate.doctor.problems import Trouble
-from quorate.doctor.rules import troubles
 from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.guests.start.prediction import GUEST_TIMEOUT
 from quorate.node.host import Host
@@ -66,15 +71,68 @@ class Check:
     interval: float = SLOW
     """Seconds between two runs by the health daemon."""
     is_deep: bool = False
-    """Only the doctor runs it. The health daemon gets the same findings as part of its other work."""
+    """Only the doctor runs it. Health gets the same findings as part of its other work."""
+    thorough: Callable[[Host, float], Sequence[Trouble]] | None = None
+    """What the doctor runs instead: the same rules, on facts that cost too much to collect all the time.
 
-
-def by_rules(host: Host, **facts: Any) -> list[Trouble]:
-    """Apply the doctor's rules to some of the `Facts`."""
-    return troubles(Facts(node=host.node, now=host.clock.now(), **facts))
+    It gets the caller's timeout, to which ``timeout`` is added.
+    """
 
 
 CHECKS: Final = (
+    # First, since it tells the doctor whether /etc/pve is mounted
+    Check(
+        "this node",
+        check_node,
+        thorough=check_all_nodes,
+        timeout=MEMBERS_SECONDS + 10,
+        needs_mount=False,
+        interval=REGULAR,
+    ),
+    # In a cluster, `check_all_nodes` includes these two
+    Check("the next node", check_next_node, thorough=lambda *_: ()),
+    Check(
+        "the API",
+        check_api,
+        thorough=lambda host, _: () if host.cfs.members().nodes else check_api(host),
+        timeout=MEMBERS_SECONDS,
+        interval=REGULAR,
+    ),
+    Check("the daemons of HA and replication", check_needed_daemons, interval=QUICK),
+    Check(
+        "HA",
+        ha_troubles,
+        thorough=lambda host, _: ha_troubles(host, all_nodes=True),
+        timeout=CHECKUP_SECONDS,
+        interval=QUICK,
+    ),
+    Check(
+        "the storages",
+        check_storages,
+        thorough=lambda host, _: measure_storages(host),
+        timeout=storages.TIMEOUT,
+        interval=QUICK,
+    ),
+    Check(
+        "the shares",
+        lambda host: by_rules(host, stuck=stuck_shares(host.settings)),
+        needs_mount=False,
+        interval=REGULAR,
+    ),
+    Check(
+        "the ZFS pools",
+        lambda host: by_rules(host, zfs_pools=storages.read_pools(host)),
+        needs_mount=False,
+        interval=QUICK,
+    ),
+    Check("ZFS's error counts", zfs.diagnose, timeout=storages.TIMEOUT, needs_mount=False, interval=REGULAR),
+    Check(
+        "SMART",
+        lambda host: by_rules(host, failing_disks=storages.read_failing_disks(host)),
+        timeout=storages.TIMEOUT,
+        needs_mount=False,
+        interval=RARE,
+    ),
     Check(
         "the VMs' run states",
         lambda host: by_rules(host, io_errors=paused_by_io_error(host.settings)),
@@ -100,6 +158,7 @@ CHECKS: Final = (
     Check("the containers' volumes", check_container_volumes),
     Check("backups", check_backups, interval=REGULAR),
     Check("the backup archives", check_archives, interval=REGULAR),
+    Check("the archives of guests that have moved", check_left_archives),
     Check("the repositories' records", check_repository_records, interval=QUICK),
     Check("the repositories", check_repositories, timeout=LIST_TIMEOUT + 10),
     Check("fast failover", check_fast_failover, interval=QUICK),
@@ -121,6 +180,6 @@ CHECKS: Final = (
     Check("iSCSI paths", check_iscsi, interval=REGULAR),
     Check("volume groups and pools", check_pools, timeout=POOLS_SECONDS),
     Check("LVM", check_lvm, needs_mount=False),
-    Check("the storages' space", check_space, is_deep=True),
+    Check("the health daemon", check_health_daemon, is_deep=True),
     Check("the guests' protection", check_guests, timeout=CHECKUP_SECONDS, is_deep=True),
 )

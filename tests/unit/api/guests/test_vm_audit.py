@@ -6,7 +6,6 @@ import pytest
 
 from quorate.config.guest import GuestFile
 from quorate.doctor import examination
-from quorate.doctor.facts import Facts
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.audit import audit_config
 from quorate.guests.qemu.disks.disk_import import import_disk
@@ -101,18 +100,9 @@ def test_audit_accepts_an_ordinary_vm():
 
 @pytest.fixture
 def doctor(tenants, monkeypatch):
-    monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0))
-    need_a_node = (
-        "backups",
-        "the backup archives",
-        "unused volumes",
-        "shared settings",
-        "the VMs' requirements",
-    )
+    audits = ("the VMs' configs", "the VMs' disk images")
     monkeypatch.setattr(
-        examination,
-        "CHECKS",
-        [c for c in examination.CHECKS if c.subject not in need_a_node and not c.is_deep],
+        examination, "CHECKS", [each for each in examination.CHECKS if each.subject in audits]
     )
     return lambda: tenants("GET", "/nodes/n1/doctor")
 
