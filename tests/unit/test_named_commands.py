@@ -10,28 +10,15 @@ from pathlib import Path
 import pytest
 
 from lab.cli import _parser
-from quorate.api.operations.all import make_router
-from quorate.base.settings import Settings
-from quorate.cli.commands import pveam, pveceph, pvenode, pveum, vma
-from quorate.cli.commands.ha_manager import main as ha_manager
-from quorate.cli.commands.pct import main as pct
-from quorate.cli.commands.pve_firewall import main as pve_firewall
-from quorate.cli.commands.pvecm import main as pvecm
-from quorate.cli.commands.pvesm import main as pvesm
-from quorate.cli.commands.pvesr import main as pvesr
-from quorate.cli.commands.qm import main as qm
 from quorate.cli.framework.commandtree import CommandTree
 from quorate.cli.framework.options import UsageError
 from quorate.schema import ApiError
+from tests.support.command_trees import METHODS, ROUTER, TREES
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
-METHODS = {"get": "GET", "create": "POST", "set": "PUT", "delete": "DELETE"}
 SHOWING = {"--noborder", "--output-format", "--verbose"}
 """Options of `pvesh` itself."""
-ROUTER = make_router()
-PROGRAMS = (ha_manager, pct, pve_firewall, pveam, pveceph, pvecm, pvenode, pvesm, pvesr, pveum, qm, vma)
-TREES = {program.PROGRAM: program.build_tree(Settings()) for program in PROGRAMS}
 
 
 def code_of(page: Path) -> Iterator[str]:

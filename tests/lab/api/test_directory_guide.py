@@ -11,6 +11,7 @@ from tests.lab.guide import PAGES, perform, read_guide
 from tests.lab.ha.support_health import findings, sh, wait_codes
 from tests.lab.web.support_web import Person
 from tests.real.web.web_forms import fill, open_dialog, row_action, submit, table_row
+from tests.support.cluster.doctor_advice import repair
 from tests.support.directories import BASE, READER, READER_PASSWORD, group, member, person, server_files
 from tests.support.web import guest_tasks as shared
 from tests.support.web.guest_tasks import TASK_MS, look_at
@@ -62,6 +63,7 @@ def test_guide_and_its_job(lab, allow_warnings):
     sh(n2, f"pvesh delete /cluster/jobs/realm-sync/corp; {SERVE}")
     minutes = runs(n1)[:-1] + runs(n2)  # the oldest is the guide's own
     assert len(minutes) == len(set(minutes)) >= 2
+    repair(lab.nodes, n1, "REALM_INSECURE")
 
 
 def test_realm_is_added_synced_and_used_in_the_browser(lab, log_in, browser):

@@ -11,6 +11,7 @@ from lab.cluster import form_cluster, is_writable, wait_mounted
 from lab.roots.plain import ensure_archive
 from tests.lab.ha.support_health import wait_codes
 from tests.lab.package.support_package import SEEN, apt
+from tests.support.cluster.doctor_advice import repair
 from tests.support.cluster.qdevice import SETUP_SECONDS, set_up_by_file
 
 CAPTURE_MAIL = """
@@ -80,3 +81,4 @@ def test_vote_survives_a_package_upgrade_and_its_loss_is_notified(new_lab, allow
         what="the notification",
         seen=lambda: n1.journal("pvestatd"),
     )
+    repair(lab.nodes, n1, "QDEVICE_SILENT")

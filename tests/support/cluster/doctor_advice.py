@@ -21,7 +21,8 @@ DIAGNOSTIC = re.compile(
 """Commands that repair nothing by themselves. They may fail, since they show the fault."""
 _DATA = (
     r"find /var/lib/vz /srv /mnt/shared -xdev \( -name 'vm-*' -o -name 'base-*' -o -name 'subvol-*'"
-    r" -o -name 'vzdump-*' -o -path '*/snapshots/*' \) -prune -printf '%i/%s/%T@ %p\n'"
+    r" -o -name 'vzdump-*' ! -name '*.dat' ! -name '*.tmp' -o -path '*/snapshots/*' \)"
+    r" -prune -printf '%i/%s/%T@ %p\n'"
 )
 
 
@@ -37,15 +38,25 @@ def run_doctor(node, *options):
     return report
 
 
-def wait_for_report(node, accept: Callable[[dict], bool], what):
+def wait_for_report(node, accept: Callable[[dict], bool], what, *options):
     reports = []
 
     def is_accepted():
-        reports.append(run_doctor(node))
+        reports.append(run_doctor(node, *options))
         return accept(reports[-1])
 
     wait_for(is_accepted, timeout=TIMEOUT, what=f"{what} on {node.name}", seen=lambda: reports[-1])
     return reports[-1]
+
+
+def repair(nodes, node, code):
+    """Wait for the doctor to report this code, follow its advice, and wait for the code to clear."""
+
+    def found(report):
+        return [each for each in report["troubles"] if each["code"] == code]
+
+    follow_advice(nodes, node, found(wait_for_report(node, found, code)))
+    wait_for_report(node, lambda report: not found(report) and not report["unchecked"], f"{code} to clear")
 
 
 def follow_advice(nodes, node, findings, *, decide=False, destroy=False, loses=(), values=None):
