@@ -630,6 +630,11 @@ class Kind(Enum):
         "a guest in a backup job has a disk without a backup",
         "If its disks are destroyed before the job has saved them, nothing is left.",
     )
+    BACKUP_EXCLUDED = (
+        _WARNING,
+        "a guest has inherited its exclusion from backups",
+        "The exclusion may have been meant for a former guest with this ID. If it is right, mute this.",
+    )
     BACKUP_UNAVAILABLE = (
         _WARNING,
         "a guest's last backup is not available",

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from quorate.base.records import Record
+from quorate.cfs.client import CfsError
 from quorate.doctor.checks.guests import guest_troubles
 from quorate.doctor.checks.ha import is_configured
-from quorate.doctor.checks.table import CHECKS, QUICK, Check
+from quorate.doctor.checks.table import CHECKS, QUICK, RARE, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.start.published import PublishedChecks
+from quorate.guests.workflows.record_upkeep import update_records
 from quorate.health.arrivals import Arrivals
 from quorate.health.findings import Finding, to_findings
 from quorate.health.local_facts import collect_facts
@@ -63,6 +66,7 @@ class Monitor:
             Check("the start checks", self._start_check_failures, interval=QUICK),
             Check("the node's facts", self._publish_facts, interval=QUICK),
             Check("the guests", self._assess, interval=QUICK),
+            Check("the guests' records", _update_records, interval=RARE),
         )
         self._runner = Runner(host, (*(check for check in CHECKS if not check.is_deep), *own))
         self._record = Record(host.settings.at(SINCE_FILE), version=VERSION, mode=0o644, durable=False)
@@ -188,3 +192,10 @@ class Monitor:
         if nodes and any(node < self._host.node for node in read_verdict(self._host.settings).current):
             return set()
         return nodes
+
+
+def _update_records(host: Host) -> list[Trouble]:
+    """Not in the common table, because the doctor changes nothing."""
+    with suppress(CfsError):  # lost quorum or a busy lock: the next run continues
+        update_records(host)
+    return []

@@ -2,9 +2,10 @@
 
 import pytest
 
+from lab import wait_for
 from tests.lab import support_warnings as warnings
 from tests.lab.containers.support_running_containers import BUSYBOX, prepare_node
-from tests.lab.ha.support_health import sh
+from tests.lab.ha.support_health import findings, sh
 from tests.lab.restic.support_restic import FAILED_TASKS, PACKAGES
 from tests.support.cluster.advice_cases import PRELUDE, PROVOKED
 from tests.support.cluster.doctor_advice import follow_advice, wait_for_report
@@ -70,3 +71,19 @@ def test_advice_clears_its_finding_and_loses_nothing(lab, group, allow_warnings)
             follow_advice(*advice, **fault.choice)
     for node in nodes:
         wait_until_all(node, faults, reported=False)
+
+
+def test_health_has_the_same_advice_and_all_its_checks_work(lab, allow_warnings):
+    allow_warnings("|".join(EXPECTED))
+    n1 = lab.node("n1")
+    sh(n1, "pvesm alloc local 160 vm-160-disk-0.raw 1M")
+    for node in lab.nodes:
+        node.systemctl("restart", "pve-health")
+
+    def is_complete():
+        found = findings(n1)
+        return "vm-160" in str(found) and "CHECK_FAILED node/n1" not in found
+
+    wait_for(is_complete, timeout=300, period=5, what="all checks", seen=lambda: findings(n1))
+    assert "#   n1# pvesm free local:160/vm-160-disk-0.raw" in sh(n1, "pvecm health", fails=True)
+    follow_advice(lab.nodes, n1, [findings(n1)["VOLUME_UNUSED storage/n1/local"]])

@@ -13,7 +13,7 @@ job() {{ conf jobs.cfg '' "vzdump: j$1" " vmid $1" ' storage short' ' schedule 0
 replicated() {{ vm $1; pvesr create-local-job $1-0 n2 --schedule 02-29; pvesr run --id $1-0; }}
 backdate() {{ sed -i -E 's/"time": ?[0-9]+/"time": 1000000000/' /etc/pve/$1; }}
 repository() {{ pvesm add restic $1 --repository /srv/$1 --nodes n1 --maintenance 02-29; }}
-certificate() {{ openssl req -x509 -key /etc/pve/local/pve-ssl.key -subj /CN=lab -days $1; }}
+certificate() {{ openssl req -x509 -key /etc/pve/local/pve-ssl.key -subj '/O=PVE Cluster Manager CA' -days $1; }}
 """
 """Shell functions for the faults. The storage "short" keeps one backup, so advice that prunes loses one."""
 _PRIVATE_KEY = "sshkeys: -----BEGIN%20OPENSSH%20PRIVATE%20KEY-----"
@@ -150,8 +150,9 @@ PROVOKED = {
             " dd if=/dev/urandom of=/var/lib/vz/images/120/vm-120-disk-0.raw bs=1M count=16; qm start 120;"
             " vzdump 120 --storage short --bwlimit 16 &> log & until grep -q 'started backup' log;"
             " do sleep 1; done;"
-            # The worker, and the process that would clean up after it
-            " pids=$(find /proc/[0-9]*/fd -lname /run/vzdump.lock | cut -d/ -f3);"
+            # The worker, and the processes that would clean up after it
+            " pids=$(find /proc/[0-9]*/fd -lname /run/vzdump.lock -o -lname '*120*view*' | cut -d/ -f3);"
+            ' pids=$(echo "$pids" | sort -u | grep -vxFf /run/qemu-server/120.pid);'
             " kill -STOP $pids; kill -KILL $pids",
         ),
         Fault("VM_LEFTOVER_FILTERS", "VM 120"),
@@ -184,6 +185,12 @@ PROVOKED = {
             "ct 127; job 127; vzdump 127 --storage short; cd /srv/short/dump; name=$(ls *-127-*.tar);"
             " cp $name /root; truncate -s 100K $name; ! pvesm test-restore short:backup/$name;"
             " cp /root/$name .",
+        ),
+        Fault(
+            "BACKUP_EXCLUDED",
+            "guest 128",
+            "pvesh create /cluster/backup --schedule 02-29 --storage short --exclude 128; vm 128",
+            decide(),
         ),
         Fault("BACKUP_NOT_SCHEDULED", "pvescheduler", "systemctl stop pvescheduler"),
     ],
@@ -241,6 +248,18 @@ PROVOKED = {
             "REPLICA_LOST_WRITES",
             "guest 145",
             "vm 145; cd /var/lib/vz/images/145; cp *.raw vm-145-lost-7-disk-0.raw",
+        ),
+        Fault(
+            "REPLICA_LOST_WRITES",
+            "a former guest 146",
+            "pvesm alloc local 146 vm-146-lost-7-disk-0.raw 1M; vm 146",
+            decide(VMID="145"),
+        ),
+        Fault(
+            "VOLUME_UNUSED",
+            "guest 147 was created after",
+            "pvesm alloc local 147 vm-147-disk-7.raw 1M; vm 147",
+            destroy("vm-147-disk-7.raw"),
         ),
         Fault("SERVICE_DOWN", "pvescheduler"),
     ],

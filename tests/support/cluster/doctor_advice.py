@@ -21,7 +21,7 @@ DIAGNOSTIC = re.compile(
 """Commands that repair nothing by themselves. They may fail, since they show the fault."""
 _DATA = (
     r"find /var/lib/vz /srv /mnt/shared -xdev \( -name 'vm-*' -o -name 'base-*' -o -name 'subvol-*'"
-    r" -o -name 'vzdump-*' ! -name '*.dat' ! -name '*.tmp' -o -path '*/snapshots/*' \)"
+    r" -o -name 'vzdump-*' ! -name '*.dat' ! -name '*.log' ! -name '*.tmp' -o -path '*/snapshots/*' \)"
     r" -prune -printf '%i/%s/%T@ %p\n'"
 )
 
@@ -87,7 +87,7 @@ def follow_advice(nodes, node, findings, *, decide=False, destroy=False, loses=(
         type_lines(node, finding, MAX_ROUNDS)
     after = _stored_data(nodes)
     gone = [path for path, file in before.items() if path not in after and file not in after.values()]
-    assert sorted(path.rpartition("/")[2] for path in gone) == sorted(loses)
+    assert sorted(path.rpartition("/")[2] for path in gone) == sorted(loses), f"gone: {gone}"
     return "".join(output)
 
 

@@ -177,7 +177,7 @@ def test_verification_counts_only_for_the_last_backup_and_a_missing_file_is_repo
 def test_frequent_check_of_archives_reads_no_record_of_another_nodes_guest(world, monkeypatch):
     host, read = host_of(world), []
     status.record_success(host.cfs, 100, 5, f"nas:backup/{world.old_backup(1).name}.gz", "n1")
-    guests = {**host.cfs.guests(), 100: host.cfs.guests()[100]._replace(node="n2")}
+    guests = {**host.cfs.guests(), 100: replace(host.cfs.guests()[100], node="n2")}
     monkeypatch.setattr(Cfs, "guests", lambda _: guests)
     set_state(monkeypatch, host)
     monkeypatch.setattr(

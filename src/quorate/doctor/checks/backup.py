@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
@@ -23,6 +24,7 @@ from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.store import TOOLS
+from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
 
@@ -44,6 +46,7 @@ def check_backups(host: Host) -> list[Trouble]:
             host.settings, {vmid for vmid, each in host.cfs.guests().items() if each.node == host.node}
         )
         troubles += _job_troubles(host, jobs, guests)
+        troubles += _exclusions(host, jobs, guests)
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
     return [*troubles, *_stale_locks(host), *_test_leftovers(host), *_damaged_owners(host)]
 
@@ -102,6 +105,22 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
             commands = ("apt install cron",) if unit == "cron" else ()
             evidence = f"'{unit}' is not running on node '{host.node}'"
             yield Trouble(Kind.BACKUP_NOT_SCHEDULED, evidence, (*commands, f"systemctl enable --now {unit}"))
+
+
+def _exclusions(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protection]) -> Iterator[Trouble]:
+    """Report the guests that no job covers, because one excluded their VMID before they existed."""
+    inherited = inherited_exclusions(host.cfs, host.node)
+    for vmid in (guest.vmid for guest in guests if not guest.jobs):
+        for name in sorted(jobs.keys() & inherited.get(vmid, ())):
+            values = jobs[name].values
+            if values.get("node", host.node).lower() != host.node.lower():
+                continue
+            remaining = ",".join(each for each in values.get("exclude", ()) if each != str(vmid))
+            change = f"--exclude {shlex.quote(remaining)}" if remaining else "--all 1 --delete exclude"
+            path = f"/cluster/backup/{name}"
+            commands = (f"pvesh get {path}", manual("to back it up", f"pvesh set {path} {change}"))
+            evidence = f"job '{name}' excluded the ID of guest {vmid} before that guest was created"
+            yield Trouble(Kind.BACKUP_EXCLUDED, evidence, commands, f"guest/{vmid}")
 
 
 def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble | None:

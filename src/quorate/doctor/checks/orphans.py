@@ -16,6 +16,7 @@ from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.lost_writes import find_left
 from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.volumes.ownership import older_finder
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.places import Places
@@ -80,13 +81,16 @@ def _trouble(
         return Trouble(
             Kind.VOLUME_UNUSED, evidence, (f"pvesm list {volid.partition(':')[0]}  # on both nodes",), subject
         )
-    if guest and (is_shared or guest.node == host.node):
+    is_older = guest is not None and older_finder(host)(volid) is not None
+    if guest and not is_older and (is_shared or guest.node == host.node):
         prompt = "" if guest.node == host.node else f"{guest.node}# "
         command = f"{prompt}{'qm' if guest.kind == 'qemu' else 'pct'} rescan --vmid {owner}"
         return Trouble(
             Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,), subject
         )
     where = f"is on node '{guest.node}'" if guest else "does not exist"
+    if is_older:  # a rescan would give it to that guest's users
+        where = "was created after it, and only has the same ID"
     free = Destructive(
         f"pvesm free {shlex.quote(volid)}",
         "no other host uses this storage's data, and nothing needs the volume",

@@ -17,6 +17,7 @@ from quorate.guests.core.replicas.lost_expiry import expiry_of
 from quorate.guests.core.replicas.lost_writes import LostDisk, list_lost
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import read_risk
+from quorate.guests.core.volumes.ownership import older_finder
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
@@ -130,9 +131,10 @@ def check_lost_writes(host: Host) -> list[Trouble]:
 
 def _lost_trouble(host: Host, disk: LostDisk) -> Trouble:
     guest, rescue = host.cfs.guests().get(disk.guest), f"pvesr rescue {shlex.quote(disk.volid)}"
-    if guest is None or guest.node != host.node:
+    is_former = older_finder(host)(disk.volid) is not None
+    if is_former or guest is None or guest.node != host.node:
         rescue = manual("to attach it to a guest on this node", f"{rescue} --vmid VMID")
-    writes = f"writes of guest {disk.guest} that were never replicated"
+    writes = f"writes of {'a former ' * is_former}guest {disk.guest} that were never replicated"
     free = Destructive(f"pvesm free {shlex.quote(disk.volid)}", "nobody needs them", f"the {writes}")
     return Trouble(
         Kind.REPLICA_LOST_WRITES,
