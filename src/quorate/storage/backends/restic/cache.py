@@ -53,6 +53,15 @@ def evict_corrupt_files(settings: Settings, storage: str) -> bool:
     return has_evicted
 
 
+def count_cached(cache: Path, kind: str = "*") -> int:
+    """Count the files that restic has fetched. It reports no progress while it loads snapshots or index."""
+    count = 0
+    with suppress(OSError):
+        for directory in cache.glob(f"*/{kind}/??"):
+            count += sum(not name.startswith("tmp") for name in os.listdir(directory))  # noqa: PTH208 - faster
+    return count
+
+
 def remove_other_caches(settings: Settings, storages: Container[str]) -> None:
     for path in settings.at(CACHE).glob("*"):
         if path.name not in storages:

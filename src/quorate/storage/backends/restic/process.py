@@ -16,13 +16,14 @@ from typing import Final, Protocol
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
+from quorate.storage.backends.restic.cache import count_cached
 from quorate.storage.backends.restic.connection import Connection
 from quorate.storage.backends.restic.damage import shows_damage
 from quorate.storage.names import StorageError
 from quorate.storage.stall import StalledError, Watchdog, has_exited, kill_process, process_counters
 
 QUERY_TIMEOUT: Final = 90.0
-"""Seconds for a call that a client waits for; pvedaemon ends requests after 120."""
+"""Seconds without progress in a call that a client waits for; pvedaemon ends requests after 120."""
 EXIT_TIMEOUT: Final = 5.0
 """Seconds for an interrupted restic to remove its lock."""
 MAX_OUTPUT: Final = 256 << 20
@@ -32,9 +33,22 @@ MAX_REASON: Final = 600
 
 _CHUNK: Final = 1 << 20
 _FULL: Final = re.compile(
-    r"^(Save\(|.*unable to (save|create lock)).*(no space left|quota ?exceeded|insufficient storage)",
+    r"^(Save\(|.*unable to (save|create lock)|\w+ /.*/[0-9a-f]{64}-tmp-|sftp: )"
+    r".*(no space left|quota ?exceeded|insufficient storage)",
     re.IGNORECASE | re.MULTILINE,
 )
+_MISSING: Final = re.compile(
+    r"unable to open config file: .*(no such file or directory|(file|key|>) does not exist)"
+    r"|Fatal: repository does not exist|The specified bucket does not exist"
+)
+"""restic asks "Is there a repository" after any error. From 0.17 on, it keeps retrying a missing bucket."""
+_DENIED: Final = re.compile(
+    r"(open config file|open repository|Stat\(<config).*(denied|\(40[13]\)|forbidden|access ?key|signature)",
+    re.IGNORECASE,
+)
+_LOCK_LOST: Final = re.compile(r"^unable to refresh lock", re.MULTILINE)
+_WRITERS: Final = frozenset({"backup", "forget", "prune"})
+"""restic 0.14 continues with a lock that expires, and a prune then deletes a running backup's data."""
 _RETRY: Final = "returned error, retrying after"
 _MAX_QUERY_RETRIES: Final = 2
 """restic 0.17 and later would go on for 15 minutes."""
@@ -60,6 +74,10 @@ class ResticError(StorageError):
     @property
     def is_full(self) -> bool:
         return _FULL.search(self.messages) is not None
+
+    @property
+    def is_missing(self) -> bool:
+        return _MISSING.search(self.messages) is not None
 
     @property
     def is_damage(self) -> bool:
@@ -99,7 +117,7 @@ class Call:
     tick: Callable[[int], None] = lambda _pid: None
     """Called every second; may raise."""
     timeout: float | None = None
-    """Seconds in total, for a call that somebody waits for. It also gives up after a few retries."""
+    """Seconds without progress, for a call that a client waits for. It also gives up after a few retries."""
     records_damage: bool = True
     """False if the caller does that itself."""
     warn: Callable[[str], None] = lambda _messages: None
@@ -132,14 +150,16 @@ def execute(connection: Connection, call: Call, hostname: str, launch: Launch | 
             stdio = (source, pipes[0][1], pipes[1][1])
             child = stack.enter_context((launch or _launch)(argv, connection.environment(), stdio))
         stack.callback(_interrupt, child, call.server)
-        return _Follower(connection.storage, call, child).follow(pipes[0][0], pipes[1][0])
+        return _Follower(connection, call, child).follow(pipes[0][0], pipes[1][0])
 
 
 class _Follower:
-    def __init__(self, storage: str, call: Call, child: Child) -> None:
-        self._storage, self._call, self._child = storage, call, child
+    def __init__(self, connection: Connection, call: Call, child: Child) -> None:
+        self._connection, self._storage, self._call, self._child = connection, connection.storage, call, child
         self._output, self._messages = bytearray(), ""
-        self._started = self._checked = time.monotonic()
+        self._advanced = self._checked = time.monotonic()
+        self._work: object = None
+        self._cached = self._retries = 0
         self._watchdog = Watchdog("restic", advice="check that the repository responds")
 
     def follow(self, output: int, errors: int) -> bytes:
@@ -167,6 +187,8 @@ class _Follower:
             self._call.warn(self._messages)
             return bytes(self._output)
         advice = next((text for sign, text in _ADVICE.items() if sign in self._messages), None)
+        if not _MISSING.search(self._messages) and _DENIED.search(self._messages):
+            advice = "access is denied: check the credentials, and the permissions on the server"
         ending = (
             f"restic was killed by signal {-status}" if status < 0 else f"restic failed with status {status}"
         )
@@ -182,8 +204,15 @@ class _Follower:
         if len(self._messages) < MAX_MESSAGES:
             self._messages += text
         if _FULL.search(text):
-            raise self._failure("the repository is full: make room there")
-        if self._call.timeout and self._messages.count(_RETRY) > _MAX_QUERY_RETRIES:
+            raise self._failure(
+                "the repository is full, and even deleting needs a few MiB: enlarge its file system or quota,"
+                " or move other files away. Then delete backups with 'pvesm free', and run"
+                f" 'pvesm maintain {self._storage}', which also frees what failed backups have left"
+            )
+        if _LOCK_LOST.search(text) and not _WRITERS.isdisjoint(self._call.arguments):
+            raise self._failure("restic could not renew its lock: check the connection, and try again")
+        self._retries += text.count(_RETRY)
+        if self._call.timeout and self._retries > _MAX_QUERY_RETRIES:
             raise self._failure("the repository is missing or unreachable")
 
     def _check(self) -> None:
@@ -191,10 +220,15 @@ class _Follower:
             return
         self._checked = now
         self._call.tick(self._child.pid)
-        if self._call.timeout and now - self._started > self._call.timeout:
+        if (work := _work_done(self._child.pid)) != self._work:
+            self._work, self._advanced = work, now
+        elif (cached := count_cached(self._connection.cache)) != self._cached:
+            self._retries = 0 if self._cached else self._retries
+            self._cached, self._advanced = cached, now
+        if self._call.timeout and now - self._advanced > self._call.timeout:
             raise self._failure(f"the repository did not respond within {self._call.timeout:g} s")
         try:
-            self._watchdog.check(_work_done(self._child.pid))
+            self._watchdog.check(self._advanced)
         except StalledError as err:
             raise self._failure(str(err)) from err
 
