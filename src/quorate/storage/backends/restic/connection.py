@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -60,6 +62,8 @@ class Connection:
     files: str
     """Followed by a key of `FILE_SECRETS`, the path of that file."""
     cache: Path
+    reads_ahead: bool = False
+    """Speeds up SFTP's listings. Not for data, all of which would pass through Python."""
 
     @classmethod
     def of(cls, host: Host, name: str, storage: Storage) -> Connection:
@@ -82,6 +86,9 @@ class Connection:
         if self.address.scheme == "sftp":  # never with root's own key, which opens all nodes
             settings = (*_SSH_OPTIONS, f"UserKnownHostsFile={self.files}known-hosts")
             ssh = f"ssh -F none -i {self.files}ssh-key {' '.join(f'-o{each}' for each in settings)}"
+            if self.reads_ahead:
+                script = Path(__file__).with_name("sftp_readahead.py")
+                ssh = f"{shlex.join([sys.executable, '-IS', str(script)])} {ssh}"
             _, _, host, port, user = self.address
             options.append(f"--option=sftp.command={ssh} -p {port} -l {user} -s {host} sftp")
         return options
