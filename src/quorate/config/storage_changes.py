@@ -72,7 +72,7 @@ _TEXTS: Final = {
     "append-only": "restic: the server forbids deleting, and applies the retention itself.",
     "password-saved": "restic: a copy of the password is kept outside the cluster.",
     "maintenance": "restic: schedule for verifying it and freeing space. Default: 12:00.",
-    "verify-days": "restic: days within which all data is read; 0: never. Default: 30.",
+    "verify-days": "restic: days within which all data is read; 0: only its structure. Default: 30.",
     "vgname": "Volume group of LVM.",
 }
 

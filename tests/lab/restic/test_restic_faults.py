@@ -285,7 +285,11 @@ def test_cache_neither_hides_nor_prolongs_damage(node, kind):
         volid, directory = volid_in(sh(node, f"vzdump 202 --storage {name}")), "rootfs/a/b/c"
         restore = f"pct restore 994 {volid} --storage local"
     tool = f"{restic(root)} --no-lock"
-    [snapshot] = json.loads(sh(node, f"{tool} snapshots --json --tag quorate"))
+    [snapshot] = [
+        each
+        for each in json.loads(sh(node, f"{tool} snapshots --json"))
+        if "quorate-record" not in each["tags"]
+    ]
     tree = snapshot["tree"]
     for part in directory.split("/"):
         entries = json.loads(sh(node, f"{tool} -q cat blob {tree}"))["nodes"]
@@ -339,7 +343,7 @@ def test_advice_of_health_keeps_the_backups_of_a_job(node):
     sh(node, "pvesh delete /cluster/backup/long; pvesm remove short")
 
 
-def test_guides_forget_spares_records_and_foreign_snapshots(node):
+def test_guides_forget_expires_destroyed_guests_and_spares_foreign_snapshots(node):
     [forget] = re.findall(r"^    restic (forget .*)", (ROOT / "docs/guide/restic.md").read_text(), re.M)
     add_repository(node, "mixed", "/srv/mixed", "--append-only 1")
     volid, tool = Vm(node, storage="mixed").back_up(), restic("/srv/mixed")
@@ -348,7 +352,7 @@ def test_guides_forget_spares_records_and_foreign_snapshots(node):
             labels = f"--host {tag} --tag {tag},{tag}@{year} --time '{year}-01-01 00:00:00'"
             sh(node, f"echo {tag} {year} | {tool} backup --stdin {labels}")
     sh(node, f"{tool} {forget}")
-    assert {*re.findall(r"([\w-]+)@2001", sh(node, f"{tool} snapshots"))} == {"private", "quorate-record"}
+    assert {*re.findall(r"([\w-]+@200\d)", sh(node, f"{tool} snapshots"))} == {"private@2001", "private@2002"}
     sh(node, f"pvesm verify-backup {volid}; pvesm remove mixed")
 
 

@@ -11,6 +11,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.config.backup.repository import Address, RepositoryState, parse_state
 from quorate.config.storage import Storage
+from quorate.doctor.checks.repositories import check_repository_records
 from quorate.node.host import Host
 from quorate.storage.backends.restic import repository as repositories
 from quorate.storage.backends.restic.process import Call, ResticError
@@ -43,12 +44,15 @@ class World:
         self.repository = repositories.Repository(host, "repo", Storage("restic"))
         self.repository.connection = SimpleNamespace(address=Address("/repo"))
         self.cfs, self.calls, self.during_check = host.cfs, [], lambda: None
+        self.warnings = []
         write_state(self.cfs, "repo", RepositoryState(address="/repo", maintained=int(host.clock.now())))
 
     def execute(self, _connection, call, *_):
         self.calls += call.arguments
         if "dump" in call.arguments:
             raise ResticError("failed", call.what, 1)
+        if "snapshots" in call.arguments:
+            call.warn(self.warnings.pop() if self.warnings else "")
         if "check" in call.arguments:
             self.during_check()
         return b'{"id": "a1"}' if "config" in call.arguments else b"[]"
@@ -143,6 +147,46 @@ def test_damage_outlives_the_storage_that_met_it(world):
     hand_over_damage(world.cfs, "other")
     world.cfs.write("storage.cfg", b"")
     assert world.doubt()
+
+
+@pytest.mark.parametrize(
+    "warning",
+    [
+        "could not load snapshots: connection lost",
+        "could not load snapshot aaaaaaaa: permission denied",
+        'Ignoring "aaaaaaaa": failed to load snapshot aaaaaaaa: permission denied',
+    ],
+)
+def test_incomplete_listing_is_repeated_and_then_fails(world, warning):
+    world.warnings = [warning]
+    world.repository.read_catalog()
+    world.warnings = [warning] * 9
+    with pytest.raises(ResticError, match="incomplete"):
+        world.repository.read_catalog()
+    assert not world.doubt()
+
+
+def test_structure_is_verified_before_a_prune_even_if_no_data_is_read(world):
+    world.repository.storage = Storage("restic", options={"verify-days": 0})
+    world.maintain()
+    assert world.calls.index("check") < world.calls.index("prune")
+    assert not any("--read-data" in each for each in world.calls)
+
+
+def test_maintenance_names_a_corrupt_snapshot_file(world):
+    def fail():
+        raise ResticError("failed", "error: load <snapshot/aaaaaaaaaa>: invalid data returned\n", 1)
+
+    world.during_check = fail
+    with pytest.raises(BackupError, match=r"move .*snapshots/aaaaaaaaaa\*"):
+        world.maintain()
+
+
+@pytest.mark.parametrize(("age", "codes"), [(0, []), (200, ["REPOSITORY_DROPPED"])])
+def test_storage_that_is_being_added_is_not_dropped(world, age, codes):
+    host = world.repository.host
+    write_state(world.cfs, "repo", RepositoryState(address="/repo", adding=int(host.clock.now()) - age))
+    assert [each.kind.name for each in check_repository_records(host)] == codes
 
 
 def test_record_keeps_unknown_keys():

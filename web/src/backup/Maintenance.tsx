@@ -1,7 +1,7 @@
 /* What the verification of a repository has found, and starting its maintenance. */
 
 import { Button } from "@patternfly/react-core";
-import type { ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
@@ -10,6 +10,8 @@ import { useTasks } from "../app/tasksContext";
 import { Signed } from "../health/Sign";
 import { time } from "../logic/format";
 import { Failure } from "../shared/Failure";
+import { CheckField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
 import { Section } from "../shared/Section";
 import { useSubmit } from "../shared/useSubmit";
 
@@ -19,6 +21,7 @@ export function Maintenance({ node, storage }: { node: string; storage: string }
   const rights = useRights();
   const tasks = useTasks();
   const submit = useSubmit();
+  const [isAdopting, setAdopting] = useState(false);
   const mayMaintain = rights.on(`/storage/${storage}`, "Datastore.Allocate");
   const maySee = mayMaintain || rights.on(`/storage/${storage}`, "Datastore.Audit");
   const { data, failure } = usePolled(maySee ? PATH : null, { node, storage }, 30, ["tasks"]);
@@ -29,7 +32,7 @@ export function Maintenance({ node, storage }: { node: string; storage: string }
     </Button>
   );
   return (
-    <Section title="Maintenance" buttons={mayMaintain && <>{button("Run now", false)}{button("Verify all data", true)}</>}>
+    <Section title="Maintenance" buttons={mayMaintain && <>{button("Run now", false)}{button("Verify all data", true)}<Button variant="secondary" onClick={() => setAdopting(true)}>Adopt snapshots</Button></>}>
       <Failure failure={submit.failure} title="The maintenance could not be started" />
       <Failure failure={failure} title="The state of the maintenance could not be read" />
       {data && !failure && (
@@ -38,6 +41,26 @@ export function Maintenance({ node, storage }: { node: string; storage: string }
           {data.damaged.map((volid) => <div key={volid} className="q-subtle q-message">Damaged: {volid}</div>)}
         </Signed>
       )}
+      {isAdopting && <AdoptDialog node={node} storage={storage} onClose={() => setAdopting(false)} />}
     </Section>
+  );
+}
+
+function AdoptDialog({ node, storage, onClose }: { node: string; storage: string; onClose: () => void }): ReactElement {
+  const tasks = useTasks();
+  const [unproven, setUnproven] = useState(false);
+  const adopt = async (): Promise<undefined> => {
+    tasks.open(await change("POST", PATH, { node, storage, adopt: unproven ? "unproven" : "complete" }));
+    return undefined;
+  };
+  return (
+    <FormDialog title={`Adopt snapshots on ${storage}`} submitLabel="Adopt" failureTitle="The maintenance could not be started" fields={[]} onSubmit={adopt} onClose={onClose}>
+      {() => (
+        <>
+          <p>Reads all data. Snapshots that have lost their record and prove to be complete are listed again, as protected backups.</p>
+          <CheckField label="Also containers saved by version 0.4" value={unproven} onChange={setUnproven} hint="These have no proof, and may lack files." />
+        </>
+      )}
+    </FormDialog>
   );
 }

@@ -131,6 +131,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   verifybackup: "Verify backup",
   restoretest: "Restore test",
   maintenance: "Repository maintenance",
+  repolist: "List repository",
   prunebackups: "Prune backups",
   upgradeplan: "Plan rolling update",
   upgrade: "Rolling update",

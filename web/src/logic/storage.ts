@@ -8,6 +8,8 @@ export interface StorageField {
   isRequired?: boolean;
   /** Cannot be changed after the storage was added. */
   isFixed?: boolean;
+  /** Is not stored. */
+  isOnlyForAdding?: boolean;
   /** Values can be found by a scan of this kind. `needs`: the field that tells where to scan. */
   scan?: { kind: "lvm" | "lvmthin" | "zfs" | "nfs" | "cifs" | "iscsi"; needs?: string };
 }
@@ -82,6 +84,7 @@ export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
     label: "restic repository",
     fields: [
       fixed("repository", "Repository", "/DIRECTORY, sftp:USER@HOST:PATH, rest:https://HOST/PATH or s3:https://HOST/BUCKET"),
+      { key: "existing", label: "The repository exists already", kind: "switch", isOnlyForAdding: true, hint: "A mistyped address then fails, instead of creating a new repository." },
       { key: "password", label: "Repository password", kind: "password", hint: "Without it, nobody can read the backups. Empty: a new repository gets a random one, which “pvesm recovery-sheet” shows." },
       { key: "password-saved", label: "The password is also kept outside this cluster", kind: "switch" },
       { key: "username", label: "User or access key", hint: "For REST and S3." },

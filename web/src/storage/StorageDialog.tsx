@@ -43,7 +43,7 @@ export function StorageDialog({ stored, nodes, onClose }: { stored: StorageValue
               <ChoiceField label="Type" value={kind} onChange={(chosen) => setValues(blank(chosen))} choices={Object.entries(STORAGE_TYPES).map(([key, { label }]) => [key, label] as const)} />
             </>
           )}
-          {type.fields.map((field) => (
+          {type.fields.filter((field) => !(stored && field.isOnlyForAdding)).map((field) => (
             <Fragment key={`${kind} ${field.key}`}>
               <Field field={field} value={values[field.key] ?? ""} onChange={(value) => set(field.key, value)} isStored={stored !== undefined} fault={faults[field.key]} />
               {!stored && field.scan && <Scan key={values[field.scan.needs ?? ""]} scan={field.scan} values={values} onChoose={(value) => set(field.key, value)} />}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import syslog
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 
 from quorate.access.changes import forget_storage
@@ -12,7 +13,7 @@ from quorate.access.store import change_users
 from quorate.cfs.client import Cfs, CfsError, file_lock_id
 from quorate.cfs.log import record
 from quorate.config.lines import decode, encode
-from quorate.config.storage import FILE, KINDS, parse_storages
+from quorate.config.storage import FILE, KINDS, Storage, parse_storages
 from quorate.config.storage_changes import (
     OPTIONS,
     StorageChangeError,
@@ -27,6 +28,7 @@ from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
     ApiError,
+    Boolean,
     Check,
     Context,
     Object,
@@ -38,7 +40,8 @@ from quorate.schema import (
 from quorate.storage import setup
 from quorate.storage.backends.table import load_driver
 from quorate.storage.names import StorageError
-from quorate.tasks import warn
+from quorate.storage.traits import traits_of
+from quorate.tasks import TaskError, start_worker, warn
 
 ADD_SECONDS: Final = 100.0
 """Mounting a share can be slow, but a cluster lock expires after 120 s."""
@@ -56,21 +59,50 @@ def _add(
     ctx: Context,
     storage: str,
     type: str,  # noqa: A002
+    existing: bool = False,
     **options: object,
 ) -> dict[str, object]:
     cfs, host = Cfs(ctx.settings), Host(settings=ctx.settings, node=ctx.node)
     with refusing("create storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
         secrets, before = take_secrets(type, options), config_text(cfs)
         text = add_storage(before, storage, type, _named(options))
+        tried = parse_storages(text)[storage]
+        if existing:
+            if not traits_of(type).is_repository:
+                raise StorageChangeError(f"storages of type '{type}' have no such option", "existing")
+            tried = replace(tried, options={**tried.options, "existing": True})
         allow_servers(host, options)
-        with setup.adding(host, storage, parse_storages(text)[storage], secrets) as further:
+        with setup.adding(host, storage, tried, secrets) as further:
             text = add_storage(before, storage, type, {**further, **_named(options)})
             held.remaining()
             cfs.write(FILE, encode(text))
     record(ctx.settings, f"added storage '{storage}'", user=ctx.user)
     _warn_of_unknown_nodes(ctx, storage, options.get("nodes"))
     setup.warn_of_overlaps(host, storage, parse_storages(text))
+    if traits_of(type).is_repository and tried.is_for(ctx.node):
+        _fetch_catalog(ctx, host, storage, tried)
     return {"storage": storage, "type": type}
+
+
+def _fetch_catalog(ctx: Context, host: Host, name: str, storage: Storage) -> None:
+    """A command waits and shows the progress. An HTTP request has a time limit, so it starts a task."""
+    from quorate.storage.backends.restic.setup import fetch_catalog
+
+    if not ctx.client_ip:
+        fetch_catalog(host, name, storage)
+        return
+    try:
+        start_worker("repolist", name, ctx.user, lambda _: fetch_catalog(host, name, storage), ctx.settings)
+    except TaskError as err:
+        warn(f"storage '{name}' is added, but its backups are not listed yet: {err}")
+
+
+def _outdates_sheet(cfs: Cfs, name: str, storage: Storage | None, secrets: Mapping[str, str]) -> bool:
+    if storage is None or not storage.options.get("password-saved"):
+        return False
+    from quorate.storage.backends.restic.setup import is_new_password
+
+    return is_new_password(cfs, name, secrets)
 
 
 def _change(
@@ -88,6 +120,8 @@ def _change(
         current = parse_storages(before).get(storage)
         secrets = take_secrets(current.kind if current is not None else None, options)
         setup.check_not_moved(storage, current, options)
+        if "password_saved" not in options and _outdates_sheet(cfs, storage, current, secrets):
+            delete = [*dict.fromkeys((*delete, "password-saved"))]
         text = change_storage(before, storage, _named(options), delete)
         host, changed = Host(settings=ctx.settings, node=ctx.node), parse_storages(text)[storage]
         setup.check_change(host, storage, current, changed)
@@ -208,6 +242,11 @@ SECRETS: Final[dict[str, Parameter]] = {
         }.items()
     },
 }
+_EXISTING: Final = Boolean(
+    description="restic: fail if there is no repository at the address, instead of creating one.",
+    default=False,
+    optional=True,
+)
 _BACKUP_SERVER: Final = "Proxmox Backup Server"
 _ZFS_OVER_ISCSI: Final = "ZFS over iSCSI"
 _ESXI: Final = "import from ESXi"
@@ -244,7 +283,7 @@ OPERATIONS: Final = [
         name="create",
         description="Add a storage to the cluster. It is tried on this node first, if this node may use it.",
         handler=_add,
-        parameters={**_ONE, "type": _TYPE, **OPTIONS, **SECRETS, **_UNSUPPORTED},
+        parameters={**_ONE, "type": _TYPE, "existing": _EXISTING, **OPTIONS, **SECRETS, **_UNSUPPORTED},
         returns=_CHANGED,
         permission=_ALLOCATE,
         protected=True,

@@ -95,7 +95,7 @@ class Inventory:
         if self._unrecorded:
             yield (
                 f"{self._unrecorded} snapshot(s) are not known to be complete, and are ignored:"
-                f" see 'pvesm help maintain'"
+                f" 'pvesm maintain {self.storage} --adopt complete' adopts those that are"
             )
         backups = (each for each in self._items if isinstance(each, GuestBackup))
         if vmids := unassigned_backups(cluster, backups, choices):

@@ -23,7 +23,7 @@ def without_cache(stored: StoredBackup) -> StoredBackup:
     cached = stored.repository
     repository = Repository(cached.host, cached.name, cached.storage)
     repository.uses_cache, repository.say = False, cached.say
-    if (backup := repository.read_catalog(timeout=None).backups.get(stored.name)) is None:
+    if (backup := repository.find_among(stored.name, cached.snapshots_of(stored.backup))) is None:
         raise DamagedArchiveError(f"'{stored}' is damaged or was deleted: its repository no longer lists it")
     return StoredBackup(repository, backup)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from dataclasses import replace
+from functools import cached_property
 
 from quorate.backup import guest_backup
 from quorate.backup.restic.store import RepositoryStore
@@ -27,19 +28,10 @@ class RepositoryBackup(guest_backup.GuestBackup):
 
     def upload(self) -> Upload:
         self.log.info(f"creating backup '{self._path}'")
-        return Upload(self._repository, self._draft(), f"{self._kind}-{self._vmid}", self.options, self.log)
+        return Upload(self._repository, self._draft, f"{self._kind}-{self._vmid}", self.options, self.log)
 
     def publish(self, summary: Summary) -> None:
-        notes, protected = self._annotations()
-        self._repository.publish(
-            replace(
-                self._draft(),
-                snapshot=summary.snapshot,
-                size=summary.size,
-                notes=notes or "",
-                protected=protected,
-            )
-        )
+        self._repository.publish(replace(self._draft, snapshot=summary.snapshot, size=summary.size))
         self._published(summary.size)
 
     @property
@@ -51,9 +43,18 @@ class RepositoryBackup(guest_backup.GuestBackup):
     def _path(self) -> str:
         return f"{self._repository.name}:backup/{self._name}" if self._name else ""
 
+    @cached_property
     def _draft(self) -> Backup:
         cluster, guest = self._origin.stamp
-        return Backup(name=self._name, time=int(self._started), cluster=cluster, guest=guest)
+        notes, protected = self._annotations()
+        return Backup(
+            name=self._name,
+            time=int(self._started),
+            cluster=cluster,
+            guest=guest,
+            notes=notes or "",
+            protected=protected,
+        )
 
     def _taken_names(self) -> list[str]:
         """This first access also fails the backup, or waits, before the guest is disturbed."""

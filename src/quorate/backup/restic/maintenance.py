@@ -9,9 +9,11 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.backup.errors import BackupError
+from quorate.backup.restic.adoption import adopt_snapshots
 from quorate.config.backup.repository import DEFAULT_VERIFY_DAYS, RepositoryState
 from quorate.storage.backends.restic.catalog import Catalog
 from quorate.storage.backends.restic.process import Call, ResticError, summarize
+from quorate.storage.backends.restic.records import plan_merge
 from quorate.storage.backends.restic.repository import Repository
 from quorate.storage.backends.restic.state import read_aliases, read_record, update_state
 from quorate.storage.names import StorageError
@@ -31,14 +33,17 @@ MAX_NAMED: Final = 2000
 _ALL: Final = "1/1"
 _PACK: Final = re.compile(r"(?:\bpack |Pack ID does not match, want |(?<!blob )<data/)([0-9a-f]{8,64})")
 """restic writes ``<data/ID>`` for both a pack file and a blob."""
+_SNAPSHOT: Final = re.compile(r"^error.*<snapshot/([0-9a-f]{8,64})>", re.MULTILINE)
 _DAMAGE: Final = re.compile(
     r"repository contains errors|LoadIndex returned errors|repository index is damaged"
 )
 
 
-def start_maintenance(repository: Repository, user: str, *, verify_all: bool = False) -> Upid:
-    """Raises TaskError."""
-    work = _Maintenance(repository, verify_all).run
+def start_maintenance(
+    repository: Repository, user: str, *, verify_all: bool = False, adopt: str = ""
+) -> Upid:
+    """``adopt``: ``complete`` or ``unproven``, for snapshots without a record. Raises TaskError."""
+    work = _Maintenance(repository, verify_all or bool(adopt), adopt).run
     return start_worker("maintenance", repository.name, user, work, repository.host.settings)
 
 
@@ -55,7 +60,8 @@ def _clear_damage(before: RepositoryState, state: RepositoryState) -> Repository
 
 
 class _Maintenance:
-    def __init__(self, repository: Repository, verify_all: bool) -> None:
+    def __init__(self, repository: Repository, verify_all: bool, adopt: str) -> None:
+        self._adopt = adopt
         self._repository, self._host, self._verify_all = repository, repository.host, verify_all
         self._now, self._say = int(self._host.clock.now()), self._host.out.line
 
@@ -67,8 +73,6 @@ class _Maintenance:
             repository.check_cache()
             catalog = repository.read_catalog()
             repository.identify()  # it may have been created again
-            for snapshot in catalog.unrecorded:
-                self._say(f"snapshot {snapshot[:8]} is incomplete or was changed: it stays, but is no backup")
             if not repository.is_append_only:
                 self._forget(catalog.obsolete)  # first, since that is how damaged backups are removed
                 self._forget(catalog.deletions)
@@ -83,6 +87,9 @@ class _Maintenance:
                     f"storage '{name}' has met damage in this repository or in a copy of it,"
                     f" so no space is freed: run 'pvesm maintain {name}'"
                 )
+            if self._adopt:
+                adopt_snapshots(repository, accept_unproven=self._adopt == "unproven")
+            self._merge_records(catalog)
             if repository.is_append_only:
                 self._say("the repository is append-only: freeing space is left to its server")
             else:
@@ -130,12 +137,30 @@ class _Maintenance:
             self._run(f"forget {len(batch)} snapshot(s)", "forget", "--quiet", *batch)
         # It only warns of a snapshot that it could not remove
         if snapshots and (
-            left := {*snapshots}
-            & {*(catalog := self._repository.read_catalog()).obsolete, *catalog.deletions}
+            left := {*snapshots} & {*(catalog := self._repository.read_catalog()).obsolete, *catalog.records}
         ):
             raise BackupError(
                 f"the server has kept {len(left)} snapshot(s): if it forbids deleting, set 'append-only'"
             )
+
+    def _merge_records(self, earlier: Catalog) -> None:
+        repository = self._repository
+        catalog = repository.read_catalog()
+        for snapshot in catalog.unrecorded:
+            self._say(f"snapshot {snapshot[:8]} is not recorded as complete: it stays, but is no backup")
+        if advice := repository.adoption_advice():
+            self._say(advice)
+        merge = plan_merge(earlier, catalog, is_append_only=repository.is_append_only)
+        try:
+            if merge.rewrite:
+                self._say(f"merge the records of {len(merge.rewrite)} backup(s)")
+                repository.write_records(merge.rewrite)
+        except ResticError as err:
+            if not err.is_full:
+                raise
+            self._say("the repository is full: the next maintenance merges the records")
+        else:
+            self._forget(merge.forget)
 
     def _prune(self) -> None:
         try:
@@ -172,6 +197,8 @@ class _Maintenance:
                 **progress,
             )
             return
+        if not days:
+            self._check("", catalog, state)
         started = state.round_started
         for number in due_subsets(state, days, self._now):
             started = self._now if number == 1 else started
@@ -180,17 +207,24 @@ class _Maintenance:
             self._update(subsets=days, subsets_read=number, round_started=started, verified=verified)
 
     def _check(self, subset: str, catalog: Catalog, before: RepositoryState) -> None:
+        """``subset``: empty to read no data."""
         try:
             self._run(
-                f"verify the structure, and part {subset} of the data",
+                f"verify the structure, and part {subset} of the data" if subset else "verify the structure",
                 "check",
-                f"--read-data-subset={subset}",
+                *([f"--read-data-subset={subset}"] if subset else []),
                 records_damage=False,
             )
         except ResticError as err:
             if not (_DAMAGE.search(err.messages) or err.is_damage):
                 raise
             reason = summarize(err.messages)
+            if files := sorted({f"snapshots/{each}*" for each in _SNAPSHOT.findall(err.messages)}):
+                reason += (
+                    f". Replace the empty or corrupt files with intact copies, or move them out of the"
+                    f" repository: {' '.join(files[:MAX_PACKS])}. Then run"
+                    f" 'pvesm maintain {self._repository.name} --adopt complete'"
+                )
             self._update(
                 since=before,
                 damage=reason,

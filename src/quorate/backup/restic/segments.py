@@ -84,12 +84,19 @@ class Manifest:
     read_whole: int
     """When a backup last read all disks."""
     tables: Mapping[str, Table]
+    configs: tuple[str, ...] = ()
+    """The names of the configuration files; version 0.4 did not list them."""
 
     def to_bytes(self) -> bytes:
         """Without the tables, which are files of their own."""
         values = {"version": VERSION, "state": self.state, "time": self.time, "read_whole": self.read_whole}
         sizes = {key: table.size for key, table in self.tables.items()}
-        return json.dumps({**values, "segment": SEGMENT, "disks": sizes}, indent=1).encode() + b"\n"
+        return (
+            json.dumps(
+                {**values, "segment": SEGMENT, "disks": sizes, "configs": self.configs}, indent=1
+            ).encode()
+            + b"\n"
+        )
 
 
 def parse_manifest(files: Mapping[str, bytes]) -> Manifest:
@@ -108,6 +115,7 @@ def parse_manifest(files: Mapping[str, bytes]) -> Manifest:
             time=int(values["time"]),
             read_whole=int(values["read_whole"]),
             tables=tables,
+            configs=tuple(map(str, values.get("configs", ()))),
         )
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as err:
         raise BackupError(f"unable to read the backup's manifest: {err}") from err

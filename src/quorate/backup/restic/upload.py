@@ -5,17 +5,19 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, runtime_checkable
 
 from quorate.backup.restic.store import StoredBackup
 from quorate.backup.source import BackupError, Log, SourceOptions
 from quorate.guests.core.config.sizes import render_bytes
-from quorate.storage.backends.restic.catalog import DATA_TAG, Backup
+from quorate.storage.backends.restic.catalog import Backup
 from quorate.storage.backends.restic.connection import Connection
-from quorate.storage.backends.restic.process import Call, Launch, Server
+from quorate.storage.backends.restic.process import Call, Launch, ResticError, Server
+from quorate.storage.backends.restic.records import selection_tags
 from quorate.storage.backends.restic.repository import Repository
 from quorate.storage.backends.restic.setup import read_state
+from quorate.storage.names import StorageError
 
 REPORT_INTERVAL: Final = 10
 
@@ -31,7 +33,7 @@ class Summary:
 class Upload:
     repository: Repository
     draft: Backup
-    """Its name, time and origin."""
+    """Its name, time, origin, notes and protection, which the snapshot gets as a tag."""
     label: str
     """Such as ``qemu-100``."""
     options: SourceOptions
@@ -62,13 +64,18 @@ class Upload:
             *("backup", "--json", f"--limit-upload={self.options.bwlimit}"),
             f"--parent={parent.backup.snapshot}" if parent else "--force",
             f"--host={self.label}-{draft.cluster[:8]}",  # by which a server's own retention groups them
-            *(f"--tag={tag}" for tag in (DATA_TAG, draft.name, self.label, f"cluster={draft.cluster}")),
+            *(f"--tag={tag}" for tag in (*selection_tags(draft), draft.to_tag())),
         ]
         wrapper = (*self.options.ionice, "env", f"--chdir={directory}")
         call = Call(
             "save the backup", [*common, *arguments], consume=output.feed, server=server, wrapper=wrapper
         )
-        self.repository.run(call, jail)
+        try:
+            self.repository.run(call, jail)
+        except ResticError:
+            if snapshot := output.summary.get("snapshot_id"):
+                self.reject(snapshot)
+            raise
         values = output.summary
         if not re.fullmatch("[0-9a-f]{8,64}", values.get("snapshot_id", "")):
             raise BackupError("restic has exited without reporting a snapshot")
@@ -79,6 +86,13 @@ class Upload:
             f"{render_bytes(values['data_added'])} of {render_bytes(summary.size)} were new to the repository"
         )
         return summary
+
+    def reject(self, snapshot: str) -> None:
+        """Mark the snapshot of a failed backup. It stays: it may be the last copy of a failing disk."""
+        try:
+            self.repository.reject(replace(self.draft, snapshot=snapshot))
+        except StorageError as err:
+            self.log.warning(f"unable to mark snapshot {snapshot[:8]} as incomplete: {err}")
 
 
 @runtime_checkable

@@ -46,13 +46,21 @@ class VmUpload:
         time = max(now, base.time + 1) if base else now
         tables = {key: self._plan(key, disk, time) for key, disk in disks.items()}
         manifest = Manifest(
-            state=self._state, time=time, read_whole=base.read_whole if base else now, tables=tables
+            state=self._state,
+            time=time,
+            read_whole=base.read_whole if base else now,
+            tables=tables,
+            configs=tuple(configs),
         )
         tree = SourceTree(manifest, disks, configs)
         with mounted(self._host.settings, f"backup-{self._vmid}", tree) as mount:
             arguments = ["--ignore-inode", "--ignore-ctime", DISKS_DIRECTORY, META]
             summary = self._upload.run(mount.path, arguments, self._parent if base else None, server=mount)
-        tree.check_complete(summary.files)
+        try:
+            tree.check_complete(summary.files)
+        except BackupError:
+            self._upload.reject(summary.snapshot)
+            raise
         return summary
 
     def after_publishing(self) -> None:

@@ -100,6 +100,8 @@ class RepositoryState:
     """Reads that have met damage since the last verification. That damage may affect any backup."""
     repository_id: str = ""
     """restic's, which a copy of the repository's files has too; empty until it was read."""
+    adding: int = 0
+    """When an add began that has not written the storage's section yet."""
     extra: dict[str, Any] = field(default_factory=dict)
     """The keys of later versions."""
 

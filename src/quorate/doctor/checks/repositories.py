@@ -13,6 +13,7 @@ from quorate.backup.status import read_status
 from quorate.config.backup.repository import DEFAULT_SCHEDULE, STATE_SUFFIX, RepositoryState
 from quorate.config.backup.status import DIRECTORY
 from quorate.config.storage import Storage
+from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 from quorate.schema.calendar import CalendarError, parse_schedule
@@ -24,19 +25,27 @@ from quorate.storage.traits import traits_of
 
 LIST_TIMEOUT: Final = 35.0
 """Less than the health daemon allows a check, so that a repository that hangs is recorded as inactive."""
+ADD_TIMEOUT: Final = 120
+"""Seconds after which an add has lost the lock of storage.cfg."""
 
 
 def check_repository_records(host: Host) -> list[Trouble]:
     """Raises CfsError, OSError, StorageError."""
     storages, troubles = _repositories(host), []
     for path in sorted((host.settings.mountpoint / DIRECTORY).glob(f"*{STATE_SUFFIX}")):
-        if (name := path.stem) not in storages:
+        if (name := path.stem) not in storages and _is_dropped(host, name):
             address = shlex.quote(read_state(host.cfs, name).address)
-            commands = (
-                f"pvesm add restic {name} --repository {address}  # and its options",
-                f"rm {path}  # if intended",
+            commands = (f"pvesm add restic {name} --repository {address} --existing 1  # and its options",)
+            removal = Destructive(
+                f"rm {path}",
+                "the storage was removed on purpose",
+                "the repository's address and its record of damage",
             )
-            troubles.append(Trouble(Kind.REPOSITORY_DROPPED, f"storage '{name}'", commands, CLUSTER))
+            troubles.append(
+                Trouble(
+                    Kind.REPOSITORY_DROPPED, f"storage '{name}'", commands, CLUSTER, destructive=(removal,)
+                )
+            )
     for name, storage in storages.items():
         if not storage.disabled:
             troubles += repository_troubles(name, storage, read_state(host.cfs, name), host.clock.now())
@@ -49,7 +58,10 @@ def repository_troubles(name: str, storage: Storage, state: RepositoryState, now
 
     maintain = ("pvenode task list --typefilter maintenance", f"pvesm maintain {name}")
     if not storage.options.get("password-saved"):
-        commands = (f"pvesm recovery-sheet {name}", f"pvesm set {name} --password-saved 1")
+        commands = (
+            f"pvesm recovery-sheet {name}",
+            manual("once you have stored that sheet", f"pvesm set {name} --password-saved 1"),
+        )
         yield trouble(Kind.REPOSITORY_PASSWORD, "nobody has confirmed a copy", *commands)
     if state.damage:
         names = ", ".join(state.damaged[-3:]) + (
@@ -82,18 +94,27 @@ def check_repositories(host: Host) -> list[Trouble]:
         storage, _, name = volid.partition(":backup/")
         # Read again: a new backup may have pruned it meanwhile
         if (
-            (names := listed.get(storage)) is not None
-            and name not in names
+            storage in listed
+            and name not in (listed[storage] or ())
             and read_status(host.cfs, vmid).on(storage).archive == volid
         ):
             evidence, command = f"guest {vmid}: '{volid}' was not found", backup_command(vmid, storage)
+            if listed[storage] is None:  # pvestatd publishes the storage's status only later
+                evidence = f"guest {vmid}: storage '{storage}' cannot be listed"
+                command = f"pvesm list {storage}"
             troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, (command,), f"guest/{vmid}", storage))
     return troubles
 
 
+def _is_dropped(host: Host, name: str) -> bool:
+    """Read the record before storage.cfg: an add may finish in between."""
+    is_being_added = abs(host.clock.now() - read_state(host.cfs, name).adding) < ADD_TIMEOUT
+    return not is_being_added and name not in _repositories(host)
+
+
 def _names(repository: Repository) -> set[str] | None:
     try:
-        return {*repository.read_catalog(timeout=LIST_TIMEOUT).backups}
+        return {*repository.read_catalog(timeout=LIST_TIMEOUT, limit=LIST_TIMEOUT).backups}
     except StorageError:
         return None
 

@@ -28,7 +28,11 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
 from quorate.cli.commands.pvesm.files import file_commands
 from quorate.cli.commands.pvesm.recovery import recovery_commands
-from quorate.cli.commands.pvesm.repositories import repository_commands, with_recovery_sheet
+from quorate.cli.commands.pvesm.repositories import (
+    repository_commands,
+    with_new_password_sheet,
+    with_recovery_sheet,
+)
 from quorate.cli.commands.pvesm.scan import scan_commands
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, in_caller
 from quorate.cli.framework.operation_commands import Entry, by_name, call, operation_command, task_of
@@ -102,7 +106,7 @@ def entry() -> NoReturn:
 
 def build_tree(settings: Settings) -> CommandTree:
     """Return all commands, bound to ``settings``."""
-    add, *others = (
+    add, change, *others = (
         operation_command(settings, name, each, _BY_NAME[each.operation])
         for name, each in {**COMMANDS, **_IDENTITY_COMMANDS}.items()
     )
@@ -110,6 +114,7 @@ def build_tree(settings: Settings) -> CommandTree:
         PROGRAM,
         [
             with_recovery_sheet(settings, add),
+            with_new_password_sheet(settings, change),
             *others,
             *_own_commands(settings),
             *scan_commands(settings),

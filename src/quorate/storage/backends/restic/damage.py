@@ -17,6 +17,7 @@ _MISSING_OR_SHORT_PACK: Final = re.compile(
     r"(?:no such file|does not exist|too short|: (?:unexpected )?EOF|\(416\)|range is not satisfiable)",
     re.MULTILINE,
 )
+_NOT_LOADED: Final = re.compile(r"(could not|failed to) load snapshot")
 _ATTEMPTS: Final = 3
 """A broken connection also cuts a pack short, but not each time. A query gives up after as many."""
 
@@ -24,6 +25,11 @@ _ATTEMPTS: Final = 3
 def skips_corrupt_snapshot(messages: str) -> bool:
     """Return whether a listing that succeeded has left out a snapshot whose file is corrupt."""
     return any(_CORRUPT.search(line) and "retrying" not in line for line in messages.splitlines())
+
+
+def omits_snapshots(messages: str) -> bool:
+    """Return whether a listing that succeeded is incomplete for another reason than a corrupt file."""
+    return any(_NOT_LOADED.search(line) and not _CORRUPT.search(line) for line in messages.splitlines())
 
 
 def shows_damage(messages: str) -> bool:

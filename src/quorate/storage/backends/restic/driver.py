@@ -32,11 +32,12 @@ class ResticDriver(Driver):
             raise StorageError("a repository in a directory belongs to one node, unless it is 'shared'")
 
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
-        setup.connect(self.host, self.name, self.storage, secrets)
+        may_create = not self.storage.options.get("existing")  # a parameter of the request; never stored
+        setup.connect(self.host, self.name, self.storage, secrets, may_create=may_create)
         return {"content": "backup", **({"nodes": self.host.node} if self._is_local() else {"shared": "1"})}
 
     def after_add(self) -> None:
-        setup.drop_pending_password(self.host.cfs, self.name)
+        setup.finish_adding(self.host.cfs, self.name)
 
     def on_change(self, secrets: Mapping[str, str]) -> None:
         setup.replace_secrets(self.host, self.name, self.storage, secrets)

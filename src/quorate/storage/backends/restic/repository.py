@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Sequence
+import secrets
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -14,21 +15,32 @@ from quorate.base.packages import missing_programs, missing_tool_text
 from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
-from quorate.storage.backends.restic import locks
-from quorate.storage.backends.restic.cache import evict_corrupt_files
-from quorate.storage.backends.restic.catalog import RECORD_TAG, Backup, Catalog, parse_catalog
+from quorate.storage.backends.restic import locks, records
+from quorate.storage.backends.restic.cache import count_cached, evict_corrupt_files
+from quorate.storage.backends.restic.catalog import FAILED_TAG, Backup, Catalog, parse_catalog
 from quorate.storage.backends.restic.connection import Connection
-from quorate.storage.backends.restic.damage import skips_corrupt_snapshot
+from quorate.storage.backends.restic.damage import omits_snapshots, skips_corrupt_snapshot
 from quorate.storage.backends.restic.last_contact import record_contact
-from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, Launch, ResticError, execute
+from quorate.storage.backends.restic.process import (
+    QUERY_TIMEOUT,
+    Call,
+    Launch,
+    ResticError,
+    execute,
+    summarize,
+)
 from quorate.storage.backends.restic.state import read_record, update_state
 from quorate.storage.names import StorageError, VolumeMissingError
 
 LOCK_TIMEOUT: Final = 60.0
 """Seconds, unless a task sets more."""
 LOCK_INTERVAL: Final = 15.0
-RECORD_ENTRIES: Final = 500
-"""Keeps the command line short."""
+RECORD_ENTRIES: Final = records.MAX_ENTRIES
+REPORT_INTERVAL: Final = 5.0
+_LIST_ATTEMPTS: Final = 2
+"""The first may meet a corrupt cache, or a snapshot that is just being forgotten."""
+_LIST_OPTIONS: Final = tuple(f"--option={scheme}.connections=32" for scheme in ("sftp", "rest", "s3"))
+"""Each snapshot is a tiny file that costs up to four round trips, and restic fetches only five at a time."""
 _EXPIRY: Final = "the lock of a dead host expires after 30 minutes"
 
 
@@ -40,6 +52,7 @@ class Repository:
         self.say: Callable[[str], None] = host.out.error
         self.uses_cache = True
         self._has_checked_cache = False
+        self._catalog: Catalog | None = None
         self._backups: dict[str, Backup] | None = None
 
     @cached_property
@@ -116,6 +129,8 @@ class Repository:
         self, call: Call, jail: tuple[Connection, Launch] | None, *, may_retry: bool = True
     ) -> bytes:
         connection, launch = jail or (self.connection, None)
+        if call.arguments[0] == "snapshots" and connection.address.scheme == "sftp":
+            connection = replace(connection, reads_ahead=True)
         if not self.uses_cache:
             call = replace(call, arguments=["--no-cache", *call.arguments])
         try:
@@ -143,36 +158,91 @@ class Repository:
             return False
         return True
 
-    def read_catalog(self, *, is_writing: bool = False, timeout: float | None = QUERY_TIMEOUT) -> Catalog:
+    def read_catalog(
+        self, *, is_writing: bool = False, timeout: float | None = QUERY_TIMEOUT, limit: float | None = None
+    ) -> Catalog:
         """List the repository. The result of the attempt becomes the storage's status on this node.
 
         ``is_writing``: take a lock, and so wait for the maintenance and fail if nothing can be saved.
+        ``limit``: seconds in total. The next listing continues from what this one has fetched.
         """
-        arguments = ["snapshots", "--json", *([] if is_writing else ["--no-lock"])]
         try:
-            output = self._list_snapshots(Call("list the backups", arguments, timeout=timeout))
-            try:
-                catalog = parse_catalog(json.loads(output) or (), is_append_only=self.is_append_only)
-            except (ValueError, LookupError, TypeError, AttributeError) as err:
-                raise StorageError(f"restic's list of storage '{self.name}' is invalid: {err}") from err
+            catalog = self._list([] if is_writing else ["--no-lock"], timeout, limit)
         except StorageError as err:
             self._record_contact(str(err))
             raise
         self._record_contact("")
-        self._backups = dict(catalog.backups)
+        self._catalog, self._backups = catalog, dict(catalog.backups)
         with suppress(CfsError, OSError, ResticError):  # the next listing tries again
             if not read_record(self.host.cfs, self.name).repository_id and self.host.cfs.quorate():
                 self.identify(timeout)
         return catalog
 
+    def snapshots_of(self, backup: Backup) -> list[str]:
+        """Return the IDs of a backup's snapshot and records, as of the last `read_catalog`."""
+        known = self._catalog.records if self._catalog else {}
+        return [backup.snapshot, *(key for key, record in known.items() if backup.tree in record.trees)]
+
+    def find_among(self, name: str, snapshots: Sequence[str]) -> Backup | None:
+        """Look for a backup in these snapshots first, and list all only if they were replaced."""
+        with suppress(ResticError):
+            if backup := self._list(["--no-lock", *snapshots], QUERY_TIMEOUT).backups.get(name):
+                return backup
+        return self.read_catalog(timeout=None).backups.get(name)
+
+    def adoption_advice(self) -> str:
+        """Return what to do about the snapshots that the last `read_catalog` left out, if there are any."""
+        if not (self._catalog and self._catalog.orphans):
+            return ""
+        return (
+            f"{len(self._catalog.orphans)} snapshot(s) have no record and are not listed:"
+            f" 'pvesm maintain {self.name} --adopt complete' adopts those that are complete"
+        )
+
+    def _list(self, options: Sequence[str], timeout: float | None, limit: float | None = None) -> Catalog:
+        arguments = ["snapshots", "--json", *_LIST_OPTIONS, *options]
+        tick, wrapper = self._listing_reporter(limit), ("env", "GOGC=200")  # it loads no index
+        output = self._list_snapshots(
+            Call("list the backups", arguments, timeout=timeout, tick=tick, wrapper=wrapper)
+        )
+        try:
+            return parse_catalog(json.loads(output) or (), is_append_only=self.is_append_only)
+        except (ValueError, LookupError, TypeError, AttributeError) as err:
+            raise StorageError(f"restic's list of storage '{self.name}' is invalid: {err}") from err
+
+    def _listing_reporter(self, limit: float | None) -> Callable[[int], None]:
+        started = reported = self.host.clock.monotonic()
+        fetched: int | None = None
+
+        def report(_pid: int) -> None:
+            nonlocal reported, fetched
+            now = self.host.clock.monotonic()
+            if limit is not None and now - started > limit:
+                raise StorageError(
+                    f"storage '{self.name}' was not listed within {limit:g} s: it does not respond, or this"
+                    f" node is still fetching its snapshots. 'pvesm list {self.name}' shows which"
+                )
+            if fetched is None or now - reported >= REPORT_INTERVAL:
+                before, fetched, reported = fetched, count_cached(self.connection.cache, "snapshots"), now
+                if before not in (None, fetched):
+                    self.say(f"listing storage '{self.name}': {fetched} snapshots in {now - started:.0f} s")
+
+        return report
+
     def _list_snapshots(self, call: Call) -> bytes:
-        """restic only warns of a corrupt snapshot file. The first time, the cache may be at fault."""
+        """restic only warns of a corrupt or unreadable snapshot file, and of a listing that fails."""
         messages = [""]
-        for _ in range(2):
+        for _ in range(_LIST_ATTEMPTS):
             output = self.run(replace(call, warn=messages.append))
-            if not skips_corrupt_snapshot(messages[-1]):
+            if skips_corrupt_snapshot(messages[-1]):
+                self.check_cache()
+            elif not omits_snapshots(messages[-1]):
                 return output
-            self.check_cache()
+        if omits_snapshots(messages[-1]):
+            raise ResticError(
+                f"unable to {call.what} on storage '{self.name}': the list is incomplete. Check the"
+                f" connection, and that all files in 'snapshots/' are readable ({summarize(messages[-1])})"
+            )
         self.record_damage(f"a listing on {self.host.node} has met a corrupt snapshot file")
         self.say(
             f"storage '{self.name}' has a corrupt snapshot file, so backups may be missing from its list:"
@@ -189,37 +259,40 @@ class Repository:
         for backup in self.backups():
             if backup.name == name:
                 return backup
-        raise VolumeMissingError(f"volume '{self.name}:backup/{name}' does not exist")
+        is_orphan = self._catalog and any(each.name == name for each in self._catalog.orphans)
+        advice = f". {self.adoption_advice()}" if is_orphan else ""
+        raise VolumeMissingError(f"volume '{self.name}:backup/{name}' does not exist{advice}")
 
     def publish(self, backup: Backup) -> None:
         """Make a complete snapshot a backup. Its ID may be abbreviated, as restic 0.14 reports it."""
-        found = [
-            each
-            for each in self.read_catalog(timeout=None).unrecorded.items()
-            if each[0].startswith(backup.snapshot)
-        ]
-        if len(found) != 1:
+        self.record([self._resolve(backup)])
+
+    def reject(self, backup: Backup) -> None:
+        """Bar a snapshot from adoption: it may have all files, but not all their metadata."""
+        self._write_record([backup], [FAILED_TAG + self._resolve(backup).tree])
+
+    def _resolve(self, backup: Backup) -> Backup:
+        catalog = self.read_catalog(timeout=None)
+        # A maintenance may just have adopted it
+        trees = {**catalog.unrecorded, **{each.snapshot: each.tree for each in catalog.backups.values()}}
+        if len(found := [each for each in trees if each.startswith(backup.snapshot)]) != 1:
             raise StorageError(f"storage '{self.name}' does not list the new snapshot {backup.snapshot}")
-        self.record([replace(backup, snapshot=found[0][0], tree=found[0][1])])
+        return replace(backup, snapshot=found[0], tree=trees[found[0]])
 
     def record(self, backups: Sequence[Backup]) -> None:
         """Save changed attributes."""
-        for first in range(0, len(backups), RECORD_ENTRIES):
-            batch = [
-                replace(each, revision=each.revision + 1) for each in backups[first : first + RECORD_ENTRIES]
-            ]
-            arguments = [
-                "backup",
-                "--quiet",
-                "--force",
-                "--stdin",
-                "--stdin-filename=record",
-                f"--host={RECORD_TAG}",
-            ]
-            arguments += [f"--tag={tag}" for tag in (RECORD_TAG, *(each.to_tag() for each in batch))]
-            self.run(Call("record the backups", arguments, stdin=b"\n"))
+        self.write_records([replace(each, revision=each.revision + 1) for each in backups])
+
+    def write_records(self, backups: Sequence[Backup]) -> None:
+        """Save entries with their present revision, so that they override no concurrent change."""
+        for batch in records.batches(backups):
+            self._write_record(batch, (each.to_tag() for each in batch))
             if self._backups is not None:
                 self._backups |= {each.name: each for each in batch}
+
+    def _write_record(self, backups: Sequence[Backup], entries: Iterable[str]) -> None:
+        arguments = records.record_arguments(backups, entries, secrets.token_hex(8))
+        self.run(Call("record the backups", arguments, stdin=b"\n", wrapper=("env", "TZ=UTC")))
 
     def delete(self, backups: Sequence[Backup]) -> None:
         """Mark backups as deleted; the next maintenance frees their space."""

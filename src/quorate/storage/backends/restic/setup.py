@@ -23,14 +23,17 @@ from quorate.storage.backends.restic.connection import (
     read_secrets,
     secret_path,
 )
+from quorate.storage.backends.restic.last_contact import record_contact
 from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call, ResticError
 from quorate.storage.backends.restic.repository import Repository
 from quorate.storage.backends.restic.state import (
     hand_over_damage,
     read_state as read_state,
+    update_state,
     write_state as write_state,
 )
 from quorate.storage.names import StorageError
+from quorate.tasks.caller_warnings import warn_caller
 
 _SCHEMES: Final = {
     **dict.fromkeys(("ssh-key", "known-hosts"), ("sftp",)),
@@ -38,8 +41,6 @@ _SCHEMES: Final = {
     "region": ("s3",),
 }
 """The options that only some repositories use."""
-_NO_REPOSITORY: Final = ("Is there a repository", "The specified bucket does not exist")
-"""restic 0.17 and later keep retrying a missing bucket, although ``init`` creates it."""
 _PENDING: Final = "pending-password"
 """A generated password. It outlives a failed add, which may already have created the repository."""
 
@@ -50,16 +51,23 @@ def check_applicable(address: Address, options: Mapping[str, object]) -> None:
             raise StorageError(f"'{key}' applies only to {' and '.join(schemes).upper()} repositories")
 
 
-def connect(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -> None:
-    """Store the secrets, and open the repository. Those of a lost definition of it are used again."""
+def connect(
+    host: Host, name: str, storage: Storage, given: Mapping[str, str], *, may_create: bool = True
+) -> None:
+    """Store the secrets, and open the repository. Those of a lost definition of it are used again.
+
+    This runs under the lock of storage.cfg, so the listing is left to `fetch_catalog`.
+    """
     address, cfs = address_of(storage), host.cfs
     check_applicable(address, given)
     if not storage.covers(host.node):
         raise StorageError("add a restic storage on one of the nodes that use it")
+    now = int(host.clock.now())
     if read_state(cfs, name).address != address.text:
         disconnect(host, name, is_password_saved=False)
-        now = int(host.clock.now())
-        write_state(cfs, name, RepositoryState(address=address.text, attempted=now, maintained=now))
+        write_state(
+            cfs, name, RepositoryState(address=address.text, attempted=now, maintained=now, adding=now)
+        )
     known = {**read_secrets(cfs, name), **given}
     if address.scheme == "sftp":
         if "PRIVATE KEY" not in known.get("ssh-key", ""):
@@ -71,18 +79,45 @@ def connect(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -
     _write_secrets(cfs, name, {"password": generated, **known})
     repository = Repository(host, name, storage)
     try:
-        repository.read_catalog()
+        repository.identify()
     except ResticError as err:
         if "wrong password" in err.messages and "password" not in known:
             raise StorageError("the repository already exists: give its password ('--password -')") from err
-        if not any(sign in err.messages for sign in _NO_REPOSITORY):
+        if not err.is_missing:
             raise
+        if not may_create:
+            raise StorageError(
+                f"there is no repository at '{address.text}': check the address, and that its disk is mounted"
+            ) from err
         if "password" not in known:
             _write_secrets(cfs, name, {_PENDING: generated})
         # It refuses to touch a repository that exists
         repository.run(Call("create the repository", ["init"], timeout=QUERY_TIMEOUT))
         host.out.line(f"created a new repository at '{address.text}'")
-        repository.read_catalog()
+        repository.identify()
+    with suppress(OSError):
+        record_contact(host.settings, name, "")
+
+
+def finish_adding(cfs: Cfs, name: str) -> None:
+    drop_pending_password(cfs, name)
+    update_state(cfs, name, lambda state: replace(state, adding=0))
+
+
+def fetch_catalog(host: Host, name: str, storage: Storage) -> None:
+    """List a new storage for the first time, which fetches each snapshot file. Only warns of a failure."""
+    repository = Repository(host, name, storage)
+    try:
+        if count := len(repository.read_catalog().backups):
+            repository.say(f"storage '{name}' has {count} backup(s)")
+    except StorageError as err:
+        warn_caller(f"storage '{name}' is added, but {err}")
+    if advice := repository.adoption_advice():
+        warn_caller(advice)
+
+
+def is_new_password(cfs: Cfs, name: str, given: Mapping[str, str]) -> bool:
+    return "password" in given and clean_secret(given["password"]) != read_secrets(cfs, name).get("password")
 
 
 def drop_pending_password(cfs: Cfs, name: str) -> None:
@@ -106,7 +141,8 @@ def replace_secrets(host: Host, name: str, storage: Storage, given: Mapping[str,
         repository.run(Call("use the new credentials", ["cat", "config", "--no-lock"], timeout=QUERY_TIMEOUT))
         _write_secrets(cfs, name, given)
         undo.pop_all()
-    repository.read_catalog()
+    with suppress(OSError):
+        record_contact(host.settings, name, "")
 
 
 def disconnect(host: Host, name: str, *, is_password_saved: bool) -> None:
@@ -137,7 +173,8 @@ def recovery_sheet(cfs: Cfs, name: str, storage: Storage) -> str:
             f"  repository: {address}",
             f"  password:   {stored.get('password', '')}",
             "On a new host:",
-            f"  pvesm add restic {name} {' '.join(words)} --password -",
+            f"  pvesm add restic {name} {' '.join(words)} --existing 1 --password -",
+            f"  pvesm restore-cluster {name} --dry-run 1",
             *(
                 []
                 if storage.options.get("password-saved")

@@ -27,11 +27,11 @@ def _status(ctx: Context, node: str, storage: str) -> dict[str, object]:
     }
 
 
-def _maintain(ctx: Context, node: str, storage: str, verify_all: bool = False) -> str:
+def _maintain(ctx: Context, node: str, storage: str, verify_all: bool = False, adopt: str = "") -> str:
     from quorate.backup.restic.maintenance import start_maintenance
 
     repository = Storages(Host(settings=ctx.settings, node=ctx.node)).repository(storage)
-    return str(start_maintenance(repository, ctx.user, verify_all=verify_all))
+    return str(start_maintenance(repository, ctx.user, verify_all=verify_all, adopt=adopt))
 
 
 _PATH: Final = "/nodes/{node}/storage/{storage}/maintenance"
@@ -71,6 +71,13 @@ OPERATIONS: Final = [
             "storage": STORAGE,
             "verify-all": Boolean(
                 description="Read all data, not only today's part.", default=False, optional=True
+            ),
+            "adopt": String(
+                description="Read all data, and list the snapshots that have lost their record, as protected"
+                " backups. 'complete': those that prove to be complete. 'unproven': also containers saved by"
+                " version 0.4, which may lack files.",
+                enum=("complete", "unproven"),
+                optional=True,
             ),
         },
         returns=String(description="Task ID."),
