@@ -10,11 +10,12 @@ ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
 ON_REQUEST = (
     *("ha", "health", "start-checks", "upgrade", "realms", "storage", "commands", "qm", "pct"),
-    *("firewall", "upload", "backup", "restic", "replication", "boot"),
+    *("firewall", "upload", "backup", "restic", "repository", "replication", "boot"),
 )
 """Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML,
 ``commands`` and ``boot`` need the history of a git clone, ``pct`` runs 100 containers, and ``upload``,
-``backup`` and ``restic`` write large files. ``replication`` waits for a schedule."""
+``backup`` and ``restic`` write large files. ``replication`` waits for a schedule, and ``repository``
+for a slow link."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

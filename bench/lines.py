@@ -146,6 +146,20 @@ BACKUPS = (
     *(ZSTD, BACKUP, UNZSTD, RESTORE, BACKUP_MEMORY, EMPTY_BACKUP, EMPTY_RESTORE),
     *(SPARSE_BACKUP, SPARSE_RESTORE, SPARSE_MEMORY),
 )
+REPOSITORY = {
+    name: (
+        Line(f"add {size}", "s", None),
+        *(
+            Line(
+                f"{verb} {size}",
+                "s",
+                None if name == "small" else Goal(2, Basis.LINE, line=f"{verb} 30 backups"),
+            )
+            for verb in ("list", "vzdump")
+        ),
+    )
+    for name, size in {"small": "30 backups", "large": "3000 backups", "unmerged": "3000 unmerged"}.items()
+}
 RESTIC_ALONE = Line("restic backup, CPU", "s", None)
 RESTIC_FIRST = Line("first vzdump, CPU", "s", Goal(1.3, Basis.LINE, line=RESTIC_ALONE.name))
 RESTIC_FIRST_READ = Line("first vzdump, read", "MiB", None)
@@ -357,6 +371,7 @@ ONCE = (
     *(SYNC_SMALL, SYNC_LARGE),
     *BACKUPS,
     *RESTIC,
+    *(line for group in REPOSITORY.values() for line in group),
     *PCT,
     *FIREWALL,
     *(line for group in UPLOADS.values() for line in group),

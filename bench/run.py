@@ -31,6 +31,7 @@ from bench.priorities import place, prefer
 from bench.qm import qm
 from bench.realms import realms
 from bench.replication import replication
+from bench.repository import repository
 from bench.restic import restic
 from bench.start_checks import start_checks
 from bench.storage import storage
@@ -76,6 +77,7 @@ def run(arguments: argparse.Namespace) -> int:
         "upload",
         "backup",
         "restic",
+        "repository",
         "replication",
     }:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
@@ -106,6 +108,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("backup", lambda: backup(next(iter(figures.values())), arguments.rounds, _say))
     if "restic" in parts:
         _try("restic", lambda: restic(next(iter(figures.values())), arguments.rounds, _say))
+    if "repository" in parts:
+        _try("repository", lambda: repository(next(iter(figures.values())), arguments.rounds, _say))
     if "pct" in parts:
         _try("pct", lambda: pct(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
     if "firewall" in parts:
