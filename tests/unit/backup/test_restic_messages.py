@@ -28,7 +28,7 @@ def run(tmp_path):
 
 
 def test_query_times_out_only_without_progress(run):
-    fetch = "for n in $(seq 12); do : > $TMPDIR/id/snapshots/00/$n; sleep 0.2; done; echo []"
+    fetch = "for n in a b c d e f g h i j k l; do : > $TMPDIR/id/snapshots/00/$n; sleep 0.2; done; echo []"
     assert json.loads(run(fetch, timeout=0.9)) == []
     with pytest.raises(ResticError, match="did not respond"):
         run("exec sleep 60", timeout=0.1)
