@@ -13,7 +13,7 @@ from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.outliving import record_kept_replica, record_remains
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.risk import is_online
-from quorate.guests.core.replicas.state import States
+from quorate.guests.core.replicas.state import States, set_guest_state
 from quorate.guests.core.replicas.volume_changes import forget_released
 from quorate.guests.replication.handover import repair_direction
 from quorate.guests.replication.network import find_peer, replication_network
@@ -37,6 +37,7 @@ def purge_replicas(host: Host, vmid: int, *, has_lock: bool = False) -> None:
             for job in repair_direction(host, vmid):
                 _purge(host, job)
                 forget_released(host, vmid, job.target)
+            set_guest_state(host.settings, vmid, {})
     except FAILURES as err:
         record_remains(host.cfs, vmid)
         host.out.warning(f"the replicas of guest {vmid} stay ({err}): delete them with 'pvesm free'")

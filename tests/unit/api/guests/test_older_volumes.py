@@ -11,6 +11,7 @@ from quorate.cfs.guest_records.loose_volumes import read_loose
 from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.replicas.left_disks import record_left_disks
 from quorate.guests.core.replicas.records import Replica, record_replica
+from quorate.guests.core.replicas.state import States, set_guest_state
 from quorate.guests.core.volumes.ownership import older_volumes
 from quorate.guests.replication.editing import delete_job
 from quorate.guests.replication.job_log import log_path
@@ -138,6 +139,12 @@ def test_log_that_a_former_guest_left_on_this_node_is_not_shown(tenants, host):
     assert "red" not in str(tenants("GET", "/nodes/n1/replication/400-0/log"))
     arrive(host)
     assert not log.exists()
+
+
+def test_state_of_a_job_that_was_deleted_by_force_goes_with_its_guest(tenants, host):
+    set_guest_state(host.settings, 400, {"local/n2": {"last_sync": 5}})
+    tenants("DELETE", f"{VMS}/400")
+    assert States(host.settings).guests == {}
 
 
 def test_only_an_exclusion_from_before_the_guest_is_inherited(tenants, host):
