@@ -168,7 +168,7 @@ def test_offline_migration_warns_of_a_machine_type_that_the_target_lacks(nodes):
     n1, n2 = nodes
     n1.write_file("/etc/pve/local/qemu-server/990.conf", "machine: pc-q35-99.0\n")
     done = n1.run(["qm", "migrate", "990", n2.name])
-    assert "lacks machine type 'pc-q35-99.0'" in done.stdout + done.stderr
+    assert "will not start on node 'n2': 'machine': machine type 'pc-q35-99.0'" in done.stdout + done.stderr
     n2.run(["qm", "destroy", "990"])
 
 
