@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.cfs.guest_records import table
-from quorate.cfs.guest_records.identity import read_identity
+from quorate.cfs.guest_records.identity import read_identity, sweep
 from quorate.cfs.guest_records.loose_volumes import read_loose
 from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.replicas.left_disks import record_left_disks
@@ -66,6 +66,21 @@ def test_id_with_a_volume_on_another_node_is_taken_until_that_is_gone(tenants, h
         tenants("POST", VMS, BLUE, vmid=400, pool="blue")
     update_records(replace(host, node="n2"))  # which no longer has the volume
     tenants("POST", VMS, BLUE, vmid=400, pool="blue")
+
+
+@pytest.mark.parametrize("history", ["replicated", "disk deleted", "first copy unfinished"])
+def test_replica_on_an_offline_node_is_recorded_although_its_source_is_deleted_first(tenants, host, history):
+    put_disk(host)
+    tenants("POST", f"{VMS}/400/config", scsi0=DISK)
+    host.cfs.write("replication.cfg", b"local: 400-0\n\ttarget n2\n\tsource n1\n")
+    host.cfs.write(".members", b'{"nodename": "n1"}')
+    if history != "first copy unfinished":
+        record_replica(host.cfs, 400, Replica(node="n2", job="400-0", time=1, volumes=(DISK,)))
+    if history == "disk deleted":
+        tenants("PUT", f"{VMS}/400/unlink", idlist="scsi0", force=1)
+        assert not older_volumes(replace(host, node="n2"), 400)
+    tenants("DELETE", f"{VMS}/400", purge=1)
+    assert [each.volid for each in older_volumes(replace(host, node="n2"), 400)] == [DISK]
 
 
 @pytest.mark.parametrize(

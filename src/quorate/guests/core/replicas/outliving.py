@@ -12,6 +12,7 @@ from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.core.replicas.left_disks import forget_left_disks, read_left_disks
 from quorate.guests.core.replicas.lost_writes import lost_id
 from quorate.guests.core.replicas.records import read_replica, withdraw_volumes
+from quorate.guests.core.replicas.risk import is_online
 from quorate.guests.core.replicas.snapshots.marker import marker_path
 from quorate.guests.core.volumes.deletion import check_unshared
 from quorate.guests.core.volumes.ownership import older_volumes, record_loose
@@ -26,6 +27,21 @@ def record_kept_replica(cfs: Cfs, job: Job, owner: str = "") -> tuple[str, ...]:
     replica = read_replica(cfs, replace(job, remove_job=None))
     record_loose(cfs, job.guest, job.target, volumes := replica.volumes if replica else (), owner)
     return volumes
+
+
+def record_copies(host: Host, jobs: Iterable[Job], volid: str) -> None:
+    """Call before a volume is deleted on its guest's node: its copies stay until a run reaches them.
+
+    A target without a complete replica may have one too. While it is offline, it cannot search for that.
+    """
+    storage = Storages(host).definitions().get(volume_key(volid)[0])
+    for job in jobs:
+        if replica := read_replica(host.cfs, replace(job, remove_job=None)):
+            has_copy = volid in replica.volumes
+        else:
+            has_copy = storage is not None and not storage.shared and not is_online(host.cfs, job.target)
+        if has_copy and job.target != host.node:
+            record_loose(host.cfs, job.guest, job.target, [volid])
 
 
 def record_remains(cfs: Cfs, vmid: int) -> None:

@@ -77,12 +77,15 @@ def release_volume_name(host: Host, volid: str) -> None:
             is_local = guest is not None and guest.node == host.node
             try:
                 if is_local:
+                    from quorate.guests.core.replicas.outliving import record_copies  # slow to import
+
                     _append(_released_path(host, vmid), volid)
+                    record_copies(host, jobs, volid)
                 elif any(job.target == host.node for job in jobs):
                     _append(_released_path(host, vmid, host.node), volid)
             finally:
                 withdraw_volumes(host.cfs, vmid, [volid], None if is_local else host.node)
-    except (CfsError, OSError) as err:
+    except (CfsError, OSError, StorageError) as err:
         host.out.warning(f"the replicas of guest {vmid} list '{volid}' until their next run: {err}")
 
 
