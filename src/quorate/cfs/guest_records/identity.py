@@ -111,7 +111,7 @@ def verify_guest(
 ) -> bool:
     """Update the identity's traits, or replace it if the guest was recreated; return whether it was.
 
-    ``is_same``: the caller has seen the guest stay on its node, so a difference is an edit.
+    ``is_same``: the caller has seen the guest stay on its node, so a difference is an edit, except in type.
     """
 
     def compare() -> tuple[Identity, Identity] | None:
@@ -128,7 +128,8 @@ def verify_guest(
         if (pair := compare()) is None:
             return False
         known, seen = pair
-        if is_new := not is_same and known.contradicts(seen, by_macs=by_macs):
+        is_edit = is_same and known.kind == seen.kind
+        if is_new := not is_edit and known.contradicts(seen, by_macs=by_macs):
             _retire(cfs, vmid, now - 1)
             seen = replace(_generate(cfs), created=now, kind=seen.kind, ctime=seen.ctime, macs=seen.macs)
         _write(cfs, vmid, seen)

@@ -79,6 +79,15 @@ def disown(cfs: Cfs, vmid: int) -> None:
     _apply(cfs, vmid, lambda old: [replace(each, guest=FORMER) if each.guest else each for each in old])
 
 
+def add_former(cfs: Cfs, vmid: int, node: str, volids: list[str]) -> None:
+    """Record volumes that a former guest has left on a node. Hold `records_lock`."""
+    known = {volume_key(each.volid) for each in read_loose(cfs, vmid) if each.node == node}
+    new = [
+        LooseVolume(volid=each, node=node, guest=FORMER) for each in volids if volume_key(each) not in known
+    ]
+    _apply(cfs, vmid, lambda old: old + new)
+
+
 def forget_node(cfs: Cfs, vmid: int, is_gone: Callable[[str], bool]) -> None:
     change_loose(cfs, vmid, lambda old: [each for each in old if not (each.node and is_gone(each.node))])
 

@@ -40,7 +40,7 @@ class Row(NamedTuple):
     node_key: str = ""
     """The JSON key whose values are node names."""
     on_guest_gone: Callable[[Cfs, int], None] | None = None
-    """Applies the fate to a record that is changed rather than deleted."""
+    """Applies the fate to a record that needs more than a deletion."""
     on_nodes_gone: Callable[[Cfs, int, Callable[[str], bool]], None] | None = None
     """Records in a node's directory need none. Results that name a removed node stay true."""
 
@@ -66,6 +66,16 @@ def _forget_recoveries(cfs: Cfs, vmid: int, is_gone: Callable[[str], bool]) -> N
             path.unlink(missing_ok=True)
 
 
+def _disown_replicas(cfs: Cfs, vmid: int) -> None:
+    """A replica that was not purged keeps its data. Its job may be gone, and its node offline."""
+    for path in _REPLICAS.find(cfs, vmid):
+        with suppress(FileNotFoundError, ValueError, TypeError, KeyError):
+            volids = [*map(str, json.loads(path.read_bytes())["volumes"])]
+            loose_volumes.add_former(cfs, vmid, path.parent.parent.name, volids)
+        path.unlink(missing_ok=True)
+
+
+_REPLICAS: Final[Row] = Row("nodes/{node}/replicas/{vmid}", on_guest_gone=_disown_replicas)
 _RECOVERIES: Final[Row] = Row(
     "ha/recovered/{vmid}.{node}", Fate.DISOWN, "owner", _disown_recoveries, _forget_recoveries
 )
@@ -85,7 +95,7 @@ RECORDS: Final = (
     Row("nodes/{node}/drain.json", Fate.EXPIRE),  # names its guests by their identities
     LEFT_DISKS,
     Row("nodes/{node}/left-snapshots/{vmid}"),
-    Row("nodes/{node}/replicas/{vmid}"),  # before the marks, which say that a replica is outdated
+    _REPLICAS,  # before the marks, which say that a replica is outdated
     Row("nodes/{node}/released-volumes/{vmid}"),
     Row("protection/{vmid}.json"),
     Row("replica-losses/{vmid}"),

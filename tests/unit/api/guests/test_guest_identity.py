@@ -193,3 +193,11 @@ def test_separated_node_does_not_take_the_identity_of_a_guest_that_lives_on(tena
     tenants("POST", VMS, vmid=400)
     after_restore(host.cfs, 400, *stamp)
     assert read_identity(host.cfs, 400).guest != stamp.guest
+
+
+def test_guest_of_another_type_is_new_although_its_id_never_left_the_node(host):
+    (arrivals := Arrivals(host)).step(host.cfs.guests(), has_proxmox=False)
+    former = read_identity(host.cfs, 400).guest
+    touch(host.cfs.root / path_of("n1", "lxc", 400))
+    arrivals.step({400: Guest(node="n1", kind="lxc")}, has_proxmox=False)
+    assert read_identity(host.cfs, 400).guest != former

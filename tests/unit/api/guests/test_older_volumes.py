@@ -83,6 +83,19 @@ def test_replica_on_an_offline_node_is_recorded_although_its_source_is_deleted_f
     assert [each.volid for each in older_volumes(replace(host, node="n2"), 400)] == [DISK]
 
 
+@pytest.mark.parametrize("event", ["arrival", "sweep", "create"])
+def test_replica_of_a_guest_that_proxmox_destroyed_is_not_the_next_ones(tenants, host, event):
+    arrive(host)
+    record_replica(host.cfs, 400, Replica(node="n2", job="400-0", time=1, volumes=(DISK,)))
+    host.cfs.remove(identity.CONFIG)
+    {
+        "arrival": lambda: (host.cfs.write(identity.CONFIG, b"meta: ctime=7\n"), arrive(host)),
+        "sweep": lambda: sweep(host.cfs, "n1"),
+        "create": lambda: tenants("POST", VMS, vmid=400),
+    }[event]()
+    assert [each.volid for each in older_volumes(replace(host, node="n2"), 400)] == [DISK]
+
+
 @pytest.mark.parametrize(
     "values",
     [
