@@ -13,6 +13,7 @@ from quorate.guests.core.replicas.left_disks import record_left_disks
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.guests.core.replicas.state import States, set_guest_state
 from quorate.guests.core.volumes.ownership import older_volumes
+from quorate.guests.qemu.disks.disk_import import rescan
 from quorate.guests.replication.editing import delete_job
 from quorate.guests.replication.job_log import log_path
 from quorate.guests.workflows.record_upkeep import update_records
@@ -94,6 +95,13 @@ def test_replica_of_a_guest_that_proxmox_destroyed_is_not_the_next_ones(tenants,
         "create": lambda: tenants("POST", VMS, vmid=400),
     }[event]()
     assert [each.volid for each in older_volumes(replace(host, node="n2"), 400)] == [DISK]
+
+
+def test_rescan_adds_the_guests_own_disk_but_not_a_former_guests(tenants, host, inherited):
+    put_disk(host, FILE.replace("disk-0", "disk-1"))
+    rescan(host, 400)
+    config = tenants("GET", f"{VMS}/400/config")
+    assert [config[key] for key in config if key.startswith("unused")] == [DISK.replace("disk-0", "disk-1")]
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from quorate.guests.core.volumes.deletion import all_references
+from quorate.guests.core.volumes.ownership import older_finder
 from quorate.node.host import Host
 from quorate.storage.driver import Volume
 from quorate.storage.names import LOST_COPY, StorageError
@@ -19,7 +20,7 @@ def unreferenced_volumes(
 
     A storage that does not respond is a warning. Raises StorageError.
     """
-    storages, found = Storages(host), list[str]()
+    storages, found, find_older = Storages(host), list[str](), older_finder(host)
     # Of two storages on one place, the one that is meant for this type of guest is chosen
     for name in sorted(storages.names(), key=lambda name: content not in storages.storage(name).contents):
         if content == "rootdir" and content not in storages.storage(name).contents:
@@ -32,7 +33,12 @@ def unreferenced_volumes(
         for volid in sorted(str(entry["volid"]) for entry in entries if fits(entry)):
             if volid in named or LOST_COPY.search(volid) or Places(host, found).matching(volid):
                 continue
-            if not (references := all_references(host, volid)):
+            if (older := find_older(volid)) and older.guest:
+                host.out.line(
+                    f"skipping '{volid}', which is a former guest's. To give it to guest {vmid},"
+                    " set it as an 'unusedN' option"
+                )
+            elif not (references := all_references(host, volid)):
                 found.append(volid)
                 yield volid
             elif all(each.doubt or each.vmid != vmid for each in references):
