@@ -12,6 +12,7 @@ from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.replicas.left_disks import record_left_disks
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.guests.core.replicas.state import States, set_guest_state
+from quorate.guests.core.start_probe import Probe
 from quorate.guests.core.volumes.ownership import older_volumes
 from quorate.guests.qemu.disks.disk_import import rescan
 from quorate.guests.replication.editing import delete_job
@@ -193,3 +194,8 @@ def test_guest_of_an_older_version_gets_an_identity_with_its_traits(host):
     assert read_identity(host.cfs, 200) is None
     update_records(host)
     assert read_identity(host.cfs, 200).kind == "qemu"
+
+
+def test_start_warns_of_a_former_guests_disk(host, inherited, capsys):
+    Probe(host).volume(DISK)
+    assert "was left on this node by a former guest" in "".join(capsys.readouterr())
