@@ -201,3 +201,12 @@ def test_guest_of_another_type_is_new_although_its_id_never_left_the_node(host):
     touch(host.cfs.root / path_of("n1", "lxc", 400))
     arrivals.step({400: Guest(node="n1", kind="lxc")}, has_proxmox=False)
     assert read_identity(host.cfs, 400).guest != former
+
+
+@pytest.mark.parametrize("source", [400, 500])
+def test_last_backup_does_not_cover_disks_restored_from_another_guest(host, tmp_path, source):
+    host.cfs.write(CONFIG, b"scsi0: data:400/vm-400-disk-1.raw\n")
+    status.record_success(host.cfs, 400, 5, "far:backup/x", "n1", disks=["scsi0"])
+    touch(archive := tmp_path / f"vzdump-qemu-{source}-2026_03_01-21_00_02.vma")
+    restore_identity(host, 400, archive, is_new=False)
+    assert status.read_status(host.cfs, 400).lacks("scsi0", "data:400/vm-400-disk-1.raw") == (source != 400)

@@ -14,7 +14,9 @@ from quorate.backup.archives.origin import Stamp, Store, read_stamps
 from quorate.backup.errors import BackupError
 from quorate.backup.restic.store import RepositoryStore, StoredBackup
 from quorate.backup.status import read_status
-from quorate.cfs.guest_records.identity import after_restore
+from quorate.cfs.guest_records.identity import after_restore, read_identity
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, All, ApiError, Context
 from quorate.schema.permissions import ROOT
@@ -81,11 +83,16 @@ def store_of(host: Host, volume: str, backup: Path | StoredBackup) -> Store:
 
 def restore_identity(host: Host, vmid: int, backup: Path | StoredBackup | None, *, is_new: bool) -> None:
     """Call after a restore. A replaced guest keeps its identity, and a destroyed one gets it back."""
-    stamp = None
-    if is_new and backup is not None and (name := parse_backup_name(backup.name)) and name.vmid == vmid:
+    stamp, name = Stamp(), parse_backup_name(backup.name) if backup else None
+    if backup and name and name.vmid == vmid:
         with suppress(BackupError):  # its earlier backups are then kept as a former guest's
-            stamp = read_stamps(store_of(host, "", backup), [backup.name])[backup.name]
-    after_restore(host.cfs, vmid, *(stamp or Stamp()))
+            stamp = read_stamps(store_of(host, "", backup), [backup.name])[backup.name] or stamp
+    after_restore(host.cfs, vmid, *(stamp if is_new else Stamp()))
+    own = (read_identity(host.cfs, vmid) or Stamp()).guest
+    if not is_new and name and (name.vmid != vmid or stamp.guest not in ("", own)):
+        # None of its backups has another guest's data
+        config = ConfigStore(host, vmid, host.cfs.guests_fresh()[vmid].kind).read()
+        mark_unsaved(host.cfs, vmid, {}, config.current.values)
 
 
 def require(ctx: Context, path: str, *privileges: str) -> None:
