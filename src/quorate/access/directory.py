@@ -76,9 +76,15 @@ class Directory:
             return []
 
     def check_account(self, auth_id: str) -> None:
-        """Raises `AuthenticationError` if the user or token is unknown, disabled or expired."""
+        """Raises `AuthenticationError` if the user or token is unknown, disabled or expired.
+
+        Raises OSError for a token while the file system is not mounted: a client would give up after a 401.
+        """
+        users = self.users
+        if users is self._no_users and split_token(auth_id)[1] is not None:
+            (self._root / "local").lstat()
         with raising(AuthenticationError, AccountError):
-            permissions.check_account(self.users, auth_id, int(self._clock()))
+            permissions.check_account(users, auth_id, int(self._clock()))
 
     def user_of_ticket(self, ticket: str) -> str:
         """The user of a valid login ticket. Raises `AuthenticationError`, and `KeyFileError` without keys."""

@@ -4,8 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.access.directory import Directory
 from quorate.access.keys import TicketKeys
 from quorate.api.dispatch import calls
+from quorate.api.dispatch.gate import Gate
+from quorate.api.dispatch.router import Router
+from quorate.api.http.protocol import Request, parse_address
 from quorate.api.operations.access.realms import OPERATIONS
 from quorate.base.process.commands import run_command
 from quorate.base.settings import Settings
@@ -33,3 +37,20 @@ def test_only_a_missing_object_is_a_500_with_enoent(tmp_path_factory, handler, s
     answer = calls.answer(replace(OPERATIONS[0], handler=handler), context, {}, "json")
     assert "No such file or directory" in answer.reason
     assert answer.status == status
+
+
+def test_token_is_not_called_wrong_while_the_file_system_is_unmounted(tmp_path):
+    settings = Settings(root=tmp_path)
+    settings.mountpoint.mkdir(parents=True)
+    directory = Directory(settings)
+    gate = Gate(
+        router=Router(OPERATIONS),
+        directory=directory,
+        node="n1",
+        privileged=True,
+        check_token=directory.user_of_token,
+    )
+    request = Request("GET", "/api2/json/version", {"authorization": "PVEAPIToken=root@pam!tf=x"})
+    assert gate.decide(request, parse_address(request.path)).answer.status == 503
+    (settings.mountpoint / "local").symlink_to("nodes/n1")
+    assert gate.decide(request, parse_address(request.path)).answer.status == 401
