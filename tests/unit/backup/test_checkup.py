@@ -83,7 +83,7 @@ def test_doctor_reports_a_job_whose_node_was_removed(world):
     ]
 
 
-def test_doctor_reports_a_guest_that_has_left_the_node_of_its_only_job(world, monkeypatch):
+def test_doctor_reports_a_guest_that_has_left_the_node_of_its_job(world, monkeypatch):
     members = replace(host_of(world).cfs.members(), nodes={f"n{i}": Member(i, True, None) for i in (1, 2)})
     monkeypatch.setattr(Cfs, "members", lambda _: members)
     jobs = world.mount / "jobs.cfg"
@@ -92,6 +92,8 @@ def test_doctor_reports_a_guest_that_has_left_the_node_of_its_only_job(world, mo
         ("BACKUP_JOB_INVALID", "job 'a' names guest 100, which is on n1, but runs only on n2")
     ]
     jobs.write_text(f"{jobs.read_text()}\nvzdump: b\n\tschedule daily\n\tvmid 100\n\tstorage nas\n")
+    assert len(findings(host_of(world))) == 1, "a job with another storage does not replace it"
+    jobs.write_text(jobs.read_text().replace("node n2", "node n2\n\tstorage nas"))
     assert findings(host_of(world)) == []
 
 

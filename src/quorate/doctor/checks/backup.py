@@ -10,7 +10,7 @@ from contextlib import suppress
 from quorate.access.directory import directory_of
 from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
-from quorate.backup.options import Options
+from quorate.backup.options import Options, job_target
 from quorate.backup.overview import Protection, read_protection
 from quorate.backup.restore_test import records
 from quorate.backup.source import BackupError
@@ -71,7 +71,9 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
             evidence = f"job '{name}' never runs: its node '{node}' is not in the cluster"
             yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, unbind, f"job/{name}")
         elif node.lower() != host.node.lower():
-            for vmid in sorted({guest.vmid for guest in guests if not guest.jobs} & {*job.selection.vmids}):
+            target = job_target(host.settings, job)
+            uncovered = {guest.vmid for guest in guests if target not in guest.jobs_by_target()}
+            for vmid in sorted(uncovered & {*job.selection.vmids}):
                 evidence = (
                     f"job '{name}' names guest {vmid}, which is on {host.node}, but runs only on {node}"
                 )
