@@ -13,7 +13,9 @@ job() {{ conf jobs.cfg '' "vzdump: j$1" " vmid $1" ' storage short' ' schedule 0
 replicated() {{ vm $1; pvesr create-local-job $1-0 n2 --schedule 02-29; pvesr run --id $1-0; }}
 backdate() {{ sed -i -E 's/"time": ?[0-9]+/"time": 1000000000/' /etc/pve/$1; }}
 repository() {{ pvesm add restic $1 --repository /srv/$1 --nodes n1 --maintenance 02-29; }}
-certificate() {{ openssl req -x509 -key /etc/pve/local/pve-ssl.key -subj '/O=PVE Cluster Manager CA' -days $1; }}
+certificate() {{
+    openssl req -x509 -key /etc/pve/local/pve-ssl.key -subj '/O=PVE Cluster Manager CA' -days $1
+}}
 """
 """Shell functions for the faults. The storage "short" keeps one backup, so advice that prunes loses one."""
 _PRIVATE_KEY = "sshkeys: -----BEGIN%20OPENSSH%20PRIVATE%20KEY-----"
@@ -151,8 +153,8 @@ PROVOKED = {
             " vzdump 120 --storage short --bwlimit 16 &> log & until grep -q 'started backup' log;"
             " do sleep 1; done;"
             # The worker, and the processes that would clean up after it
-            " pids=$(find /proc/[0-9]*/fd -lname /run/vzdump.lock -o -lname '*120*view*' | cut -d/ -f3);"
-            ' pids=$(echo "$pids" | sort -u | grep -vxFf /run/qemu-server/120.pid);'
+            " pids=$(find /proc/[0-9]*/fd -lname /run/vzdump.lock -o -lname '*/view-120.*'"
+            " | cut -d/ -f3 | uniq);"
             " kill -STOP $pids; kill -KILL $pids",
         ),
         Fault("VM_LEFTOVER_FILTERS", "VM 120"),
