@@ -78,3 +78,12 @@ def test_snapshots_own_tags_do_not_make_it_a_backup():
     assert (catalog.backups, [each.name for each in catalog.orphans]) == ({}, [backup().name])
     catalog = parse_catalog([snapshot, {"id": "1", "tags": ["quorate-record", f"failed={backup().tree}"]}])
     assert catalog.orphans == catalog.obsolete == plan_merge(catalog, catalog).forget == []
+
+
+def test_deletion_counts_only_in_the_repository_that_it_was_written_to():
+    deleted = replace(backup(), deleted=True, revision=2)
+    source = [data(backup()), *records([backup()]), *records([deleted])]
+    catalog = parse_catalog(copy := [{**each, "original": "a1"} for each in source])
+    assert [*catalog.backups] == [backup().name]
+    assert [*catalog.obsolete, *catalog.deletions] == [copy[-1]["id"]]
+    assert not parse_catalog(copy + records([deleted])).backups

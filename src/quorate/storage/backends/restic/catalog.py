@@ -106,11 +106,13 @@ def parse_catalog(snapshots: Sequence[Mapping[str, Any]], *, is_append_only: boo
         elif DATA_TAG in tags:
             data[snapshot["id"]] = snapshot
     trees = {key: snapshot["tree"] for key, snapshot in data.items()}
+    # A copy must outlive the deletions in its source. `restic tag` sets the same field, and so undoes them
+    copied = {snapshot["id"] for snapshot in snapshots if snapshot.get("original")}
     entries = [
         each
-        for record in records.values()
+        for key, record in records.items()
         for each in record.entries
-        if not (is_append_only and each.deleted)
+        if not (each.deleted and (is_append_only or key in copied))
     ]
     latest = {each.tree: each for each in sorted(entries, key=lambda each: each.rank)}
     found = [replace(latest[tree], snapshot=key) for key, tree in trees.items() if tree in latest]
