@@ -61,3 +61,16 @@ def test_repository_is_missing_only_if_the_server_reports_that(run, reason, is_m
 def test_full_repository_names_the_way_out(run):
     with pytest.raises(ResticError, match=r"pvesm free.*pvesm maintain repo"):
         run("echo 'Save(<lock/1>) failed: no space left on device' >&2; exit 1")
+
+
+@pytest.mark.parametrize(
+    ("request_", "reason", "advice"),
+    [
+        ("Stat(<config/>)", "Stat: The request signature we calculated does not match", "access is denied"),
+        ("Save(<lock/d3bc5c66b9>)", "client.PutObject: Internal Error", "cannot be written"),
+        ("Stat(<config/>)", "connect: connection refused", "missing or unreachable"),
+    ],
+)
+def test_query_that_keeps_retrying_reports_the_cause(run, request_, reason, advice):
+    with pytest.raises(ResticError, match=advice):
+        run(f"echo '{request_} returned error, retrying after 1s: {reason}' >&2;" * 3, timeout=60)

@@ -187,12 +187,15 @@ class _Follower:
             self._call.warn(self._messages)
             return bytes(self._output)
         advice = next((text for sign, text in _ADVICE.items() if sign in self._messages), None)
-        if not _MISSING.search(self._messages) and _DENIED.search(self._messages):
-            advice = "access is denied: check the credentials, and the permissions on the server"
         ending = (
             f"restic was killed by signal {-status}" if status < 0 else f"restic failed with status {status}"
         )
-        raise self._failure(advice or ending, status)
+        raise self._failure(self._refusal() or advice or ending, status)
+
+    def _refusal(self) -> str | None:
+        if not _MISSING.search(self._messages) and _DENIED.search(self._messages):
+            return "access is denied: check the credentials, and the permissions on the server"
+        return None
 
     def _collect(self, data: bytes) -> None:
         self._output += data
@@ -213,7 +216,9 @@ class _Follower:
             raise self._failure("restic could not renew its lock: check the connection, and try again")
         self._retries += text.count(_RETRY)
         if self._call.timeout and self._retries > _MAX_QUERY_RETRIES:
-            raise self._failure("the repository is missing or unreachable")
+            if "Save(<lock/" in self._messages:
+                raise self._failure("the repository cannot be written: check its permissions and quota")
+            raise self._failure(self._refusal() or "the repository is missing or unreachable")
 
     def _check(self) -> None:
         if (now := time.monotonic()) - self._checked < 1:
