@@ -166,12 +166,15 @@ def recovery_sheet(cfs: Cfs, name: str, storage: Storage) -> str:
         f"--{key} {shlex.quote(str(value))}" for key, value in {"repository": address, **options}.items()
     ]
     words += [f"--{key} FILE" for key in files]
+    if storage.options.get("append-only"):  # or the new host would honour an intruder's deletions
+        words.append("--append-only 1")
     return "\n".join(
         (
             f"Recovery sheet for storage '{name}'. Keep it outside this cluster.",
             "Without the password, nobody can read the backups.",
             f"  repository: {address}",
             f"  password:   {stored.get('password', '')}",
+            *(f"Keep a current copy of /etc/pve/{secret_path(name, key)} too, for --{key}." for key in files),
             "On a new host:",
             f"  pvesm add restic {name} {' '.join(words)} --existing 1 --password -",
             f"  pvesm restore-cluster {name} --dry-run 1",

@@ -1,0 +1,15 @@
+"""The recovery sheet has or names everything that a new host needs."""
+
+from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.config.storage import parse_storages
+from quorate.storage.backends.restic import setup
+
+
+def test_sheet_keeps_append_only_and_names_the_credentials(tmp_path, monkeypatch):
+    monkeypatch.setattr(setup, "read_secrets", lambda *_: {"password": "pw", "secret": "hidden"})
+    storage = parse_storages("restic: cloud\n\trepository s3:http://n3/a\n\tappend-only 1\n")["cloud"]
+    sheet = setup.recovery_sheet(Cfs(Settings(root=tmp_path)), "cloud", storage)
+    assert " --append-only 1 " in sheet
+    assert "/etc/pve/priv/storage/cloud.restic-secret" in sheet
+    assert "hidden" not in sheet
