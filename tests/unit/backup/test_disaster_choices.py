@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 import sqlite3
 import subprocess
 import time
@@ -270,3 +271,15 @@ def test_listing_marks_other_guests_backups(world):
     world.old_backup(4, stamp=b"")
     rows = sorted(world.api("GET", "/nodes/n1/storage/nas/content"), key=lambda row: row["volid"])
     assert [row.get("origin") for row in rows] == ["present-guest", "former-guest", "other-cluster", None]
+
+
+@pytest.mark.parametrize("is_config", [False, True])
+def test_date_in_the_future_needs_an_explicit_end(lost, is_config):
+    future = (int(time.time()) - START) // 3600 + 100
+    path = lost.config(future, {}) if is_config else lost.backup(300, "1", future)
+    os.utime(path, (START + future * 3600,) * 2)
+    lost.config(2, {300: "1"})
+    newest = lost.backup(300, "1", 1)
+    refusal = lost.recover(dry_run=True, fails=True)
+    assert "in the future" in refusal
+    assert newest.name in lost.recover(dry_run=True, until=refusal.split("--until '")[1].split("'")[0])

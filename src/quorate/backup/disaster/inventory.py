@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from time import localtime, strftime
 from typing import Final, NamedTuple
 
 from quorate.backup import cluster_config
@@ -42,6 +43,8 @@ from quorate.storage.backends.restic.repository import Repository
 MAX_DAMAGED: Final = 5
 """Unreadable configurations of one cluster after which no older one is tried."""
 MAX_ZONE_DIFFERENCE: Final = 26 * 3600
+MAX_CLOCK_DIFFERENCE: Final = 600
+"""Seconds. A new host may not have synchronized its clock yet."""
 _ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
@@ -72,6 +75,16 @@ class Inventory:
         """Read each cluster's last configuration. The cluster with the newest backup comes first."""
         ids = dict.fromkeys(each.cluster for each in self._items if _ID.fullmatch(each.cluster))
         return [cluster for each in ids for cluster in self._clusters_with(each)]
+
+    def check_dates(self, cluster: Cluster) -> None:
+        """Refuse what a wrong clock has saved: it would hide all later backups and guests."""
+        zones = MAX_ZONE_DIFFERENCE if self._target.repository is None else 0
+        if cluster.last_backup > (limit := self._host.clock.now() + MAX_CLOCK_DIFFERENCE + zones):
+            saved, until = (strftime("%F %R", localtime(each)) for each in (cluster.last_backup, limit))
+            raise BackupError(
+                f"cluster {cluster.key} has a backup or configuration of {saved}, which is in the future."
+                f" If this node's clock is right, ignore it with --until '{until}'"
+            )
 
     def guests(self, cluster: Cluster) -> list[Choice]:
         cfs, destroyed = self._host.cfs, set()

@@ -69,6 +69,8 @@ def _plan(host: Host, request: Request) -> list[Step]:
     out.line(f"reading storage '{request.storage}'")
     inventory = Inventory(host, request.storage, request.until)
     cluster = find_cluster(inventory.clusters(), request.cluster)
+    if request.until is None:
+        inventory.check_dates(cluster)
     if cluster.config is None:
         out.line(f"cluster {cluster.key} has no saved configuration: jobs save it with '--cluster-config 1'")
     else:
