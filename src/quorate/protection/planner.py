@@ -326,6 +326,7 @@ class _GuestPlanner:
         if not storage.shared:
             self._plan.notes.append(f"storage '{name}' is not shared: its backups are lost with their node")
         self._note_excluded_volumes()
+        self._note_unsaved_config(name)
         covering = (
             job
             for job in read_backup_jobs(snapshot.cfs).values()
@@ -345,6 +346,19 @@ class _GuestPlanner:
         elif Backups(snapshot).answer(guest).is_ok_on(name):
             return
         self._step(f"back it up to '{name}' now", actions.back_up, self._host, self._vmid, name)
+
+    def _note_unsaved_config(self, name: str) -> None:
+        """This is no step, since only root may decide to store the cluster's keys there."""
+        if not any(
+            job.values.get("cluster-config") and job.values.get("storage") == name and next_run(job)
+            for job in read_backup_jobs(self._snapshot.cfs).values()
+            if job.values.get("enabled", True) and not job.problems
+        ):
+            self._plan.notes.append(
+                f"no job saves the cluster's configuration to '{name}', so a disaster recovery would lack the"
+                " users and the list of guests. If that storage may hold the cluster's private keys, run"
+                f" 'pvesh create /cluster/backup --schedule 03:30 --storage {name} --cluster-config 1'"
+            )
 
     def _note_excluded_volumes(self) -> None:
         """A container's mount points are excluded by default, so nobody may have chosen that."""
