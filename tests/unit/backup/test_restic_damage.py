@@ -187,6 +187,7 @@ def test_storage_that_is_being_added_is_not_dropped(world, age, codes):
     host = world.repository.host
     write_state(world.cfs, "repo", RepositoryState(address="/repo", adding=int(host.clock.now()) - age))
     assert [each.kind.name for each in check_repository_records(host)] == codes
+    assert all("adding it was interrupted" in each.evidence for each in check_repository_records(host))
 
 
 def test_record_keeps_unknown_keys():

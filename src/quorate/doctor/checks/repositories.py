@@ -34,7 +34,8 @@ def check_repository_records(host: Host) -> list[Trouble]:
     storages, troubles = _repositories(host), []
     for path in sorted((host.settings.mountpoint / DIRECTORY).glob(f"*{STATE_SUFFIX}")):
         if (name := path.stem) not in storages and _is_dropped(host, name):
-            address = shlex.quote(read_state(host.cfs, name).address)
+            address = shlex.quote((state := read_state(host.cfs, name)).address)
+            evidence = f"storage '{name}'" + (": adding it was interrupted" if state.adding else "")
             commands = (f"pvesm add restic {name} --repository {address} --existing 1  # and its options",)
             removal = Destructive(
                 f"rm {path}",
@@ -42,9 +43,7 @@ def check_repository_records(host: Host) -> list[Trouble]:
                 "the repository's address and its record of damage",
             )
             troubles.append(
-                Trouble(
-                    Kind.REPOSITORY_DROPPED, f"storage '{name}'", commands, CLUSTER, destructive=(removal,)
-                )
+                Trouble(Kind.REPOSITORY_DROPPED, evidence, commands, CLUSTER, destructive=(removal,))
             )
     for name, storage in storages.items():
         if not storage.disabled:
