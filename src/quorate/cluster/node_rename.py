@@ -40,6 +40,7 @@ from quorate.node.locks import config_change_lock
 from quorate.node.rename import has_host, in_hosts, in_names, in_postfix
 from quorate.rrd import rename as rrd_files
 from quorate.schema.formats import is_ip
+from quorate.storage.identity.records import DIRECTORY as STORAGE_IDENTITIES
 from quorate.tasks import TaskStore
 from quorate.tasks.steps import Steps
 from quorate.tasks.worker import TaskInterrupted
@@ -364,7 +365,7 @@ def move_files(host: Host, old: str, new: str) -> None:
             path.unlink()
         elif path.name == "host.fw" and moved.exists() and moved.read_bytes() == path.read_bytes():
             path.unlink()  # copied by `_name_host`
-        elif moved.exists():
+        elif moved.exists() and path.parent.name != STORAGE_IDENTITIES:  # there, the older record counts
             left.append(str(path))
         else:
             moved.parent.mkdir(parents=True, exist_ok=True)

@@ -369,3 +369,12 @@ def test_host_name_resolves_after_every_write(node, monkeypatch, line):
     host = replace(node.host, run=lambda *_: None)
     node_rename._set_host_name(host, "n2", "db", "db", "10.0.0.2")
     assert (hosts.read_text(), hostname.read_text()) == (line.replace("n2", "db"), "db\n")
+
+
+def test_storage_keeps_its_identity_if_it_was_marked_again_under_the_new_name(node):
+    nodes = node.settings.mountpoint / "nodes"
+    for name in ("n2", "db"):
+        (nodes / name / "storage-identity").mkdir(parents=True)
+        (nodes / name / "storage-identity/data").write_text(name)
+    node_rename.move_files(node.host, "n2", "db")
+    assert ((nodes / "db/storage-identity/data").read_text(), (nodes / "n2").exists()) == ("n2", False)

@@ -303,3 +303,13 @@ def test_squashed_export_names_the_export_option(tmp_path, monkeypatch):
     monkeypatch.setattr(Path, "mkdir", deny)
     with pytest.raises(StorageError, match="no_root_squash"):
         node.driver.activate()
+
+
+def test_daemon_with_the_nodes_former_name_does_not_recreate_its_directory(tmp_path):
+    node, mount = Node(tmp_path, "dir"), tmp_path / "etc/pve"
+    node.driver.activate()
+    (mount / "nodes/n1").rename(mount / "nodes/db")
+    (mount / "local").unlink()
+    (mount / "local").symlink_to("nodes/db")
+    Storages(node.host).activate("data")
+    assert not (mount / "nodes/n1").exists()

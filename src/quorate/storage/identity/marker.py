@@ -65,7 +65,7 @@ class Marker:
                         f"'{records.source(self.storage)}' has none of the guests' disks: check that its file"
                         f" system is unlocked and mounted on the server. {records.accept_advice(self.name)}"
                     )
-            elif self.host.cfs.quorate():
+            elif self.host.cfs.quorate() and not self._has_former_name():
                 with suppress(OSError, StorageError):  # read-only or full; the next activation tries again
                     self._mark(identity)
 
@@ -105,6 +105,12 @@ class Marker:
     def _can_be_marked(self) -> bool:
         """A directory on the root disk may still get its own file system."""
         return traits_of(self.storage.kind).is_share or not is_on_root_disk(self.host.settings, self._root)
+
+    def _has_former_name(self) -> bool:
+        """During a node's rename, its daemons keep the old name until they are restarted."""
+        with suppress(OSError):
+            return (self.host.cfs.root / "local").readlink().name != self.host.node
+        return False
 
     def _mark(self, before: Identity | None) -> None:
         identity = new_identity(before.moved_from if before else "")
