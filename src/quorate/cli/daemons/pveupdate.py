@@ -93,9 +93,7 @@ def _remove_container_logs(host: Host) -> None:
 
 def _sweep_guest_records(host: Host) -> None:
     from quorate.cfs.guest_records.identity import sweep
-    from quorate.guests.workflows.record_upkeep import update_records
 
-    update_records(host)
     if host.cfs.quorate() and (removed := sweep(host.cfs, host.node)):
         host.out.line(f"removed the records of {removed} guests that are gone")
 
