@@ -10,7 +10,7 @@ from quorate.backup import postponed, status
 from quorate.backup.archives.directory import checksum_line
 from quorate.backup.archives.origin import origin_of
 from quorate.backup.restore_test.records import read_result, screenshot_path, write_result
-from quorate.cfs.client import Cfs, Guest
+from quorate.cfs.client import Guest
 from quorate.cfs.guest_records.identity import after_restore, read_identity, sweep
 from quorate.cfs.guest_records.table import RECORDS, Fate, rename_node
 from quorate.cfs.health_mutes import changing_mutes, read_mutes
@@ -23,31 +23,14 @@ from quorate.guests.core.recovery_notes import Note, Role, read_note, write_note
 from quorate.guests.core.replicas import left_disks, left_snapshots, marks, recent_losses, records
 from quorate.guests.replication.job_log import log_path
 from quorate.health.arrivals import Arrivals
-from quorate.node.host import Host
 from quorate.protection.objectives import write_max_loss
 from quorate.schema import ApiError
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
+from tests.unit.api.guests import reused_ids
+from tests.unit.api.guests.reused_ids import BLUE, CONFIG, VMS, arrive, touch
 
-api, tenants = vm_api.api, tenant_world.tenants  # fixtures
-
-VMS, BLUE = "/nodes/n1/qemu", "blue@pve"
-CONFIG = path_of("n1", "qemu", 400)
-
-
-@pytest.fixture
-def host(tenants, monkeypatch):
-    """VM 400 exists. Blue may create guests in a pool."""
-    monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
-    with (tenants.settings.mountpoint / "user.cfg").open("a") as file:
-        file.write(f"user:{BLUE}:1:0::::::\npool:blue::::\nacl:1:/pool/blue:{BLUE}:PVEVMAdmin:\n")
-    tenants("POST", VMS, vmid=400)
-    return Host(settings=tenants.settings, node="n1")
-
-
-def touch(path):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.touch()
+api, tenants, host = vm_api.api, tenant_world.tenants, reused_ids.host  # fixtures
 
 
 def write_records(host, vmid=400):
@@ -70,10 +53,6 @@ def write_records(host, vmid=400):
     touch(host.settings.at(f"/var/lib/pve-manager/backup-bitmaps/{vmid}.json"))
     with changing_mutes(cfs) as mutes:
         mutes[f"X guest/{vmid}"] = {"reason": "", "user": "", "until": time.time() + 600}
-
-
-def arrive(host, has_proxmox=True):
-    assert not Arrivals(host).step(host.cfs.guests(), has_proxmox=has_proxmox)
 
 
 @pytest.mark.parametrize("event", ["destroy", "create", "clone", "sweep", "arrival"])

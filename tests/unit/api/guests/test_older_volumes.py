@@ -19,10 +19,12 @@ from quorate.guests.replication.editing import delete_job
 from quorate.guests.replication.job_log import log_path
 from quorate.guests.workflows.record_upkeep import update_records
 from quorate.schema import ApiError
-from tests.unit.api.guests import test_guest_identity as identity
-from tests.unit.api.guests.test_guest_identity import BLUE, VMS, arrive, touch
+from tests.support.guests import vm_api
+from tests.unit.api import tenant_world
+from tests.unit.api.guests import reused_ids
+from tests.unit.api.guests.reused_ids import BLUE, CONFIG, VMS, arrive, touch
 
-api, tenants, host = identity.api, identity.tenants, identity.host  # fixtures
+api, tenants, host = vm_api.api, tenant_world.tenants, reused_ids.host  # fixtures
 
 DISK, FILE = "data:400/vm-400-disk-0.raw", "/data/images/400/vm-400-disk-0.raw"
 
@@ -89,9 +91,9 @@ def test_replica_on_an_offline_node_is_recorded_although_its_source_is_deleted_f
 def test_replica_of_a_guest_that_proxmox_destroyed_is_not_the_next_ones(tenants, host, event):
     arrive(host)
     record_replica(host.cfs, 400, Replica(node="n2", job="400-0", time=1, volumes=(DISK,)))
-    host.cfs.remove(identity.CONFIG)
+    host.cfs.remove(CONFIG)
     {
-        "arrival": lambda: (host.cfs.write(identity.CONFIG, b"meta: ctime=7\n"), arrive(host)),
+        "arrival": lambda: (host.cfs.write(CONFIG, b"meta: ctime=7\n"), arrive(host)),
         "sweep": lambda: sweep(host.cfs, "n1"),
         "create": lambda: tenants("POST", VMS, vmid=400),
     }[event]()
