@@ -24,4 +24,6 @@ def test_oversized_file_is_named(config, firewall, name):
 def test_config_with_too_many_options_is_refused(line):
     stored = GuestFile("".join(map(line.format, range(2001)))).current
     with pytest.raises(ValueError, match="more than 2000 options"):
-        container_restore._plan(None, 100, stored, stored, container_restore.RestoreOptions(), is_root=True)
+        container_restore.plan_config(
+            None, 100, stored, stored, container_restore.RestoreOptions(), is_root=True
+        )
