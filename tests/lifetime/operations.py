@@ -204,6 +204,25 @@ def _restored(world, seen, sure, _storage, target="shared"):
     world.guests[seen.vmid].replace(world.backups[seen.vmid, target], sure=sure)
 
 
+def _recoveries(world, seen):
+    if seen.process or seen.job or seen.requested or world.down or world.full:
+        return []
+    return [(storage, target) for storage in storages_for(world, seen.vmid) for target in LAST_BACKUP]
+
+
+def _recover(seen, storage, target):
+    """A disaster recovery that leaves the guest missing breaks rule 2."""
+    return (
+        f"{_back_up(seen, 'stop', target)} --cluster-config 1 && $g destroy $id"
+        f" && pvesm restore-cluster {target} --vmid $id --unconfirmed 1 --target-storage {storage}"
+    )
+
+
+def _recovered(world, seen, sure, storage, target):
+    _backed_up(world, seen, sure, "stop", target)
+    _restored(world, seen, sure, storage, target)
+
+
 def _others(world, seen):
     return [(node,) for node in world.view.online if node != seen.node]
 
@@ -351,6 +370,7 @@ OPERATIONS = {
         "unused snapshots",
         is_task=True,
     ),
+    "recover": Operation(3, _recoveries, _recover, _recovered, "unused snapshots"),
     "migrate": Operation(4, _others, _migrate, is_task=True),
     "restart-migrate": Operation(0, _restart_targets, _migrate_by_restart, is_task=True),
     "protect": Operation(

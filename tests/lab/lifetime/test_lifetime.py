@@ -78,6 +78,7 @@ backup {id} snapshot repo
 write {id} {key}
 stop {id}
 restore {id} {storage} repo
+recover {id} {storage} repo
 start {id}
 """
 
