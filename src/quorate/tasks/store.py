@@ -222,8 +222,9 @@ class TaskStore:
 
     def _write_active(self, records: list[TaskRecord]) -> None:
         text = "".join(_active_line(record) for record in records)
-        for leftover in self._dir.glob("active.tmp*"):  # of somebody who was killed: the lock is held
-            leftover.unlink(missing_ok=True)
+        for leftover in self._dir.iterdir():
+            if leftover.name.startswith("active.tmp"):  # of somebody who was killed: the lock is held
+                leftover.unlink(missing_ok=True)
         write_file(self._dir / "active", text.encode(), mode=LOG_MODE, owner=_web_user(), durable=False)
 
     @contextlib.contextmanager
