@@ -19,12 +19,14 @@ from quorate.backup.vm import replacement, restore
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
 from quorate.cfs.client import Cfs
+from quorate.cfs.guest_records.backup_status import read_periods
 from quorate.cfs.guest_records.identity import begin_guest, cluster_id
+from quorate.config.backup.owners import former_period
 from quorate.configdb.dump import Text, write_dump
 from quorate.configdb.schema import SCHEMA
 from quorate.guests.core.start_check import StartResult
 from quorate.schema import ApiError
-from quorate.storage.archive_names import TIME_FORMAT
+from quorate.storage.archive_names import TIME_FORMAT, parse_backup_name
 from quorate.tasks import TaskInterrupted
 from tests.unit.backup.backup_world import api as api, world as world
 
@@ -283,3 +285,33 @@ def test_date_in_the_future_needs_an_explicit_end(lost, is_config):
     refusal = lost.recover(dry_run=True, fails=True)
     assert "in the future" in refusal
     assert newest.name in lost.recover(dry_run=True, until=refusal.split("--until '")[1].split("'")[0])
+
+
+@pytest.mark.parametrize("zone", [9, -9])
+def test_until_applies_to_the_real_time_of_archives_from_another_zone(lost, zone):
+    before, _ = (lost.backup(300, "1", hour, zone=zone) for hour in (1, 4))
+    lost.config(2, {300: "1"})
+    assert lost.chosen(until=time.strftime("%F %R", time.localtime(START + 3 * 3600))) == {300: before}
+
+
+@pytest.mark.parametrize("zone", [0, 9, -9])
+def test_users_of_a_recovered_guest_get_only_its_own_backups(lost, zone):
+    owners = {1: "2", 2: "1", 3: "3", 4: "1", 5: "1", 6: "4"}
+    paths = {hour: lost.backup(300, guest, hour, zone=zone) for hour, guest in owners.items()}
+    lost.config(7, {300: "1"})
+    lost.recover()
+    periods = read_periods(Cfs(lost.world.api.settings), 300)
+    times = {hour: parse_backup_name(path.name).time for hour, path in paths.items()}
+    times |= {"on another storage": START + 10**6, "new": int(time.time())}
+    assert [key for key in times if former_period(periods, times[key]) is None] == [4, 5, "new"]
+
+
+@pytest.mark.parametrize("line", ["pool:red::300::\n", "acl:1:/vms/300:eve@pve:PVEVMAdmin:\n"])
+def test_guest_is_not_recovered_into_the_permissions_of_the_one_it_replaced(lost, line):
+    lost.config(1, {300: "1"}, files={"user.cfg": line})
+    lost.backup(300, "2", 2)
+    assert "restore 'user.cfg' first" in lost.recover(dry_run=True)
+    users = lost.world.mount / "user.cfg"
+    users.write_text(users.read_text() + line)
+    assert "would get access" in lost.recover(fails=True, unconfirmed=True)
+    assert not lost.world.config(300).exists()

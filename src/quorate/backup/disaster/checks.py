@@ -70,6 +70,8 @@ class Step:
     stage: Stage = Stage.FREE
     volid: str = ""
     restore: Restore | None = None
+    backups: Sequence[GuestBackup] = ()
+    """All on the storage that have its VMID."""
     volumes: Mapping[str, int] = field(default_factory=dict)
     missing: list[str] = field(default_factory=list)
     error: str = ""
@@ -85,6 +87,7 @@ class Checker:
     def __init__(self, host: Host, request: Request, inventory: Inventory, cluster: Cluster) -> None:
         self._host, self._request, self._inventory = host, request, inventory
         self._config_time = cluster.config.time if cluster.config else 0
+        self._saved_guests = cluster.config.guests if cluster.config else {}
         self._survey, self._jobs = Survey(host), ids_in_jobs(host.cfs)
 
     def check(self, choice: Choice) -> Step:
@@ -134,7 +137,7 @@ class Checker:
             step.warnings += map(_lacking, progress.missing)
             return
         step.restore = restore = self._restore(backup)
-        values = restore.stored.values
+        values, step.backups = restore.stored.values, self._inventory.backups_with(backup.vmid)
         step.name = guest_name(values)
         if choice.doubt and not self._request.unconfirmed:
             raise BackupError(f"{choice.doubt}. To restore it from '{step.volid}', pass '--unconfirmed 1'")
@@ -217,6 +220,8 @@ class Checker:
         """Report what in this cluster will apply to the guest, by its VMID or by the name of its pool."""
         choice, users = step.choice, directory_of(self._host.settings).users
         pool = next((name for name, each in users.pools.items() if str(choice.vmid) in each.vms), "")
+        if choice.saved is None and choice.vmid in self._saved_guests:
+            _check_successor(step, pool, has_acls=f"/vms/{choice.vmid}" in users.acl)
         if pool and pool != step.pool:
             step.warnings.append(f"pool '{pool}' already lists its ID, so that pool's users get access")
         elif step.pool:
@@ -241,6 +246,18 @@ def leftover_warnings(host: Host, storage: str, vmid: int) -> list[str]:
         for each in Storages(host).volumes(storage, vmid=vmid)
         if each["content"] in ("images", "rootdir")
     ]
+
+
+def _check_successor(step: Step, pool: str, *, has_acls: bool) -> None:
+    """The saved ``user.cfg`` has the permissions of the guest that had this VMID before."""
+    vmid, problem = step.choice.vmid, "the users of a former guest with its ID would get access"
+    if pool:
+        raise BackupError(f"{problem}: run 'pveum pool modify {pool} --vms {vmid} --delete 1'")
+    if has_acls:
+        raise BackupError(f"{problem}: remove the ACLs on /vms/{vmid} with 'pveum acl delete'")
+    step.notes.append(
+        "restore 'user.cfg' first, if at all: later it would apply a former guest's permissions"
+    )
 
 
 def _lacking(disk: str) -> str:

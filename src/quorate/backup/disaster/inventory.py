@@ -17,6 +17,7 @@ from quorate.backup import cluster_config
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, read_stamps
 from quorate.backup.archives.reading import open_archive
+from quorate.backup.disaster.former_guests import MAX_ZONE_DIFFERENCE
 from quorate.backup.disaster.planner import (
     Choice,
     Cluster,
@@ -42,7 +43,6 @@ from quorate.storage.backends.restic.repository import Repository
 
 MAX_DAMAGED: Final = 5
 """Unreadable configurations of one cluster after which no older one is tried."""
-MAX_ZONE_DIFFERENCE: Final = 26 * 3600
 MAX_CLOCK_DIFFERENCE: Final = 600
 """Seconds. A new host may not have synchronized its clock yet."""
 _ID: Final = re.compile(r"[0-9a-f]{32}")
@@ -68,7 +68,8 @@ class Inventory:
         else:
             assert self._target.directory is not None
             items = list(_list_directory(self._target.directory))
-        items = [each for each in items if until is None or each.time <= until]
+        self._all_backups = [each for each in items if isinstance(each, GuestBackup)]
+        items = [each for each in items if until is None or self._is_saved_by(each, until)]
         self._items = sorted(items, key=lambda each: each.time, reverse=True)
 
     def clusters(self) -> list[Cluster]:
@@ -91,7 +92,9 @@ class Inventory:
         backups = [each for each in self._items if isinstance(each, GuestBackup)]
         newest = {each.identity: each for each in reversed(backups)}
         backups = [
-            self._dated(each, cluster) if each.identity else each
+            self._dated(each, cluster.config.time)
+            if each.identity and cluster.config and each.cluster == cluster.id
+            else each
             for each in backups
             if not each.identity or each is newest[each.identity]
         ]
@@ -116,6 +119,10 @@ class Inventory:
                 f"newer backups with the ID {', '.join(map(str, vmids))} are of unknown origin, and are"
                 f" ignored: see 'pvesm list {self.storage} --origin 1'"
             )
+
+    def backups_with(self, vmid: int) -> list[GuestBackup]:
+        """Return those of all guests and clusters, regardless of ``until``."""
+        return [each for each in self._all_backups if each.vmid == vmid]
 
     def volid(self, name: str) -> str:
         return f"{self.storage}:backup/{name}"
@@ -146,12 +153,13 @@ class Inventory:
             for node, own in configs.items()
         ] or [base]
 
-    def _dated(self, backup: GuestBackup, cluster: Cluster) -> GuestBackup:
-        """An archive's name has the local time of the lost node. Where the zone matters, read its header."""
-        directory, config = self._target.directory, cluster.config
-        if directory is None or config is None or backup.cluster != cluster.id:
-            return backup
-        if abs(backup.time - config.time) <= MAX_ZONE_DIFFERENCE:
+    def _is_saved_by(self, item: GuestBackup | _Dump, until: int) -> bool:
+        return (item.time if isinstance(item, _Dump) else self._dated(item, until).started) <= until
+
+    def _dated(self, backup: GuestBackup, compared: int) -> GuestBackup:
+        """An archive's name has the lost node's local time. If that is near ``compared``, read its header."""
+        directory = self._target.directory
+        if directory is not None and abs(backup.time - compared) <= MAX_ZONE_DIFFERENCE:
             with (
                 suppress(BackupError, tarfile.HeaderError),
                 open_archive(directory.path / backup.name) as stream,

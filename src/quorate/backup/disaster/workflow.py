@@ -13,6 +13,7 @@ from typing import Final
 from quorate.access import changes
 from quorate.access.store import change_users
 from quorate.backup.disaster.checks import GUEST_FAILURES, Checker, Request, Step, leftover_warnings
+from quorate.backup.disaster.former_guests import after_recovery
 from quorate.backup.disaster.guest_types import TYPES
 from quorate.backup.disaster.inventory import Inventory
 from quorate.backup.disaster.planner import Choice, Cluster, GuestBackup, find_cluster
@@ -161,6 +162,10 @@ def _restore(host: Host, step: Step, backup: GuestBackup) -> None:
     after_restore(cfs, vmid, backup.cluster, backup.identity)
     if (identity := ensure_identity(cfs, vmid).guest) == backup.identity:
         change_periods(cfs, vmid, lambda periods: owners.after_restore(periods, backup.time))
+    else:
+        change_periods(
+            cfs, vmid, lambda periods: after_recovery(periods, backup, step.backups, progress.started)
+        )
     write_progress(cfs, backup, replace(progress, identity=identity))
 
 

@@ -1,0 +1,40 @@
+"""Keeps a recovered guest's users from the backups of other guests that had its VMID. Pure.
+
+The lost cluster's `config.backup.owners` is gone, so the periods come from the identities of the backups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.backup.disaster.planner import GuestBackup
+from quorate.config.backup.owners import Period, after_claim
+from quorate.storage.archive_names import parse_backup_name
+
+MAX_ZONE_DIFFERENCE: Final = 26 * 3600
+"""Seconds by which the time in a backup's name can be off: it is in the zone of the node that wrote it."""
+
+
+def after_recovery(
+    periods: Sequence[Period], restored: GuestBackup, backups: Sequence[GuestBackup], now: int
+) -> list[Period]:
+    """Give the guest the unbroken series of its own backups around ``restored``, and all new ones.
+
+    ``backups``: those with its VMID on one storage. Other storages may have any guest's from other times.
+    """
+    chosen, latest = _named_time(restored), now + MAX_ZONE_DIFFERENCE
+    others = [_named_time(each) for each in backups if each.identity != restored.identity]
+    previous = max((each for each in others if each <= chosen), default=0)
+    following = min([latest, *(each for each in others if each >= chosen)])
+    own = [each for each in map(_named_time, backups) if previous < each < following]
+    rest = Period(until=max([now - 1, *(each for each in others if each <= latest)]))
+    if not own:
+        return [*after_claim(periods, now), rest]
+    return [*after_claim(periods, min(own)), Period(until=max(own), is_restored=True), rest]
+
+
+def _named_time(backup: GuestBackup) -> int:
+    """Privileges go by the time in the name, also in a repository."""
+    name = parse_backup_name(backup.name)
+    return name.time if name else backup.time
