@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import field
+from typing import Any
 
 from quorate.access.directory import directory_of
 from quorate.backup.job_state import read_state
@@ -36,6 +37,7 @@ class Protection:
     backup: BackupStatus
     job_targets: Mapping[str, str] = field(default_factory=dict)
     """Where each job writes."""
+    job_options: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
 
     @property
     def error(self) -> str | None:
@@ -48,6 +50,12 @@ class Protection:
         for job in self.jobs:
             groups.setdefault(self.job_targets.get(job, self.backup.target), []).append(job)
         return groups
+
+    def options_on(self, target: str) -> Mapping[str, Any]:
+        """Return the options of one of its jobs that write there; of a failing one if there is any."""
+        jobs = self.jobs_by_target().get(target, [])
+        job = min(jobs, key=lambda name: self.backup.on(target, [name]).error is None, default="")
+        return self.job_options.get(job, {})
 
     def watched_copies(self) -> list[BackupStatus]:
         """Return the newest backup, and the last one on each job's target."""
@@ -65,6 +73,7 @@ def read_protection(settings: Settings, vmids: Container[int] | None = None) -> 
     selections = {job.id: job.selection for job in jobs}
     targets = {job.id: job_target(settings, job) for job in jobs}
     pools, replicas = pool_by_vmid(settings), read_replicas(cfs)
+    options = {job.id: job.values for job in jobs}
     return [
         Protection(
             vmid=vmid,
@@ -82,6 +91,7 @@ def read_protection(settings: Settings, vmids: Container[int] | None = None) -> 
             ],
             backup=read_status(cfs, vmid),
             job_targets=targets,
+            job_options=options,
         )
         for vmid, guest in sorted(state.guests.items())
         if vmids is None or vmid in vmids

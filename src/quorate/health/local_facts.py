@@ -19,6 +19,7 @@ from quorate.ha.watchdog.options import read_options
 from quorate.ha.watchdog.state import WatchdogError, read_status as read_watchdog
 from quorate.health.notifier import health_event
 from quorate.node.host import Host
+from quorate.node.net.addresses import parse_links
 from quorate.notify.event import Severity
 from quorate.notify.reach import Reach
 from quorate.notify.results import read_result
@@ -26,6 +27,8 @@ from quorate.protection.node_facts import NodeFacts
 
 MAX_RESULT: Final = 200
 """Characters of a backup job's error."""
+MAX_ADDRESSES: Final = 128
+"""The facts must fit into one status value."""
 
 
 def collect_facts(
@@ -35,6 +38,7 @@ def collect_facts(
     settings, reach = host.settings, Reach(host.settings)
     return NodeFacts(
         bridges=sorted(path.parent.name for path in settings.at("/sys/class/net").glob("*/bridge")),
+        addresses=_addresses(int(host.clock.monotonic() // SLOW)),
         has_crm=start_time(host, "pve-ha-crm") is not None,
         has_scheduler=start_time(host, "pvescheduler") is not None,
         watchdog_problem=_watchdog_problem(host),
@@ -76,6 +80,13 @@ def _watchdog_problem(host: Host) -> str | None:
     if Kernel(host.settings).in_container():
         return f"it is a container, and {host.settings.ha_defaults} names no existing WATCHDOG_DEVICE"
     return None if _has_module(module) else f"its kernel has no module '{module}'"
+
+
+@lru_cache(maxsize=1)
+def _addresses(_period: int) -> list[str]:
+    """Return the node's IP addresses. Cached for one period."""
+    links = parse_links(run_command(["ip", "-json", "address", "show", "scope", "global"]).stdout)
+    return [info["local"] for link in links for info in link["addr_info"]][:MAX_ADDRESSES]
 
 
 @lru_cache(maxsize=1)

@@ -33,6 +33,8 @@ class Answer:
     further_codes: Sequence[str] = ()
     parts: Mapping[str, Answer] = field(default_factory=dict)
     """Of a backup answer: one for each target of the guest's jobs."""
+    job_options: Mapping[str, Any] = field(default_factory=dict)
+    """Of such a part: those of the job that its advice repeats."""
 
     @property
     def codes(self) -> list[str]:

@@ -39,9 +39,11 @@ class Backups:
             by_hand = self._on_target(guest, status.target, [])
             if not groups:
                 return by_hand
-        return combine_backups(
-            {target: self._on_target(guest, target, jobs) for target, jobs in groups.items()}, by_hand
-        )
+        parts = {
+            target: replace(self._on_target(guest, target, jobs), job_options=guest.options_on(target))
+            for target, jobs in groups.items()
+        }
+        return combine_backups(parts, by_hand)
 
     def _on_target(self, guest: Protection, target: str, names: list[str]) -> Answer:
         since = guest.backup.complete_since
@@ -126,7 +128,11 @@ class Backups:
         if name not in self._repositories or not (address := remote_address(state.storages[name].options)):
             return None
         nodes = {guest.node: None} | {node: member.ip for node, member in state.members.nodes.items()}
-        return serving_node(address, nodes, guest.backup.node or guest.node)
+        writer, facts = guest.backup.node or guest.node, self._snapshot.facts
+        holders = [node for node, each in facts.items() if address.host.lower() in each.addresses]
+        if writer in holders:  # a private bridge may have the same address on all nodes
+            return writer
+        return serving_node(address, nodes, writer) or next(iter(holders), None)
 
     def _locate(self, guest: Protection, server: str | None) -> tuple[Place, str | None]:
         """Return where the last archive is, and why it cannot be read now."""

@@ -18,6 +18,8 @@ KEY: Final = "kv/health-facts"
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
     bridges: Sequence[str] = ()
+    addresses: Sequence[str] = ()
+    """Of all its interfaces. The member list has only one, and none for a standalone node."""
     has_crm: bool = True
     has_scheduler: bool = True
     watchdog_problem: str | None = None

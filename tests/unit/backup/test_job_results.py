@@ -22,7 +22,7 @@ from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.node.host import Host
 from quorate.protection import snapshot
 from quorate.protection.assessment import assess
-from quorate.protection.node_facts import NodeFacts
+from quorate.protection.node_facts import KEY as FACTS_KEY, NodeFacts
 from tests.unit.backup.backup_world import STORAGES, api as api, world as world
 
 DAY = 86400
@@ -186,3 +186,28 @@ def test_backups_beside_the_disks_do_not_survive_the_node(world, host):
     assert answer(host).details["local-only"]
     world.config().write_text("scsi0: far:1/a.raw\n")
     assert "local-only" not in answer(host).details
+
+
+def test_advice_has_the_hook_and_exclusions_of_the_failing_job_but_stops_no_guest(world, host):
+    set_jobs(world, nightly="nas", away="nas")
+    with (world.mount / "jobs.cfg").open("a") as jobs:
+        jobs.write("\tscript /bin/false\n\texclude-path /my keys\n\tmode stop\n\tprotected 1\n")
+    run(world, "nightly", "nas")
+    run(world, "away", "nas", fails=True)
+    next(world.dump.glob("*.tar")).unlink()
+    for (trouble,) in (check_guests(host), check_archives(host)):
+        command = trouble.commands[-1].partition("  # ")[0]
+        assert command.endswith("--storage nas --script /bin/false --exclude-path '/my keys'")
+
+
+@pytest.mark.parametrize(
+    ("server", "place"), [("10.1.0.1", "same-node"), ("10.1.0.2", "other-node"), ("10.1.0.3", "off-site")]
+)
+def test_repository_at_any_address_of_a_node_is_not_off_site(world, host, monkeypatch, server, place):
+    storages = parse_storages(f"restic: far\n\trepository sftp:vault@{server}:guests\n")
+    state = State(members=host.cfs.members(), guests=host.cfs.guests(), storages=storages)
+    facts = {f"n{i}": NodeFacts(addresses=[f"10.0.0.{i}", f"10.1.0.{i}"]).to_value() for i in (1, 2)}
+    monkeypatch.setattr(ClusterState, "state", lambda _: state)
+    monkeypatch.setattr(Cfs, "status_of_all", lambda _, key: facts if key == FACTS_KEY else {})
+    status.record_success(host.cfs, 100, time.time(), "far:backup/x", "n1", ["scsi0"])
+    assert place in answer(host).details.values()

@@ -60,9 +60,10 @@ def _missing(host: Host, vmids: set[int]) -> list[Trouble]:
             # Read again: a new backup may have pruned it meanwhile
             if not path.exists() and status in read_status(host.cfs, vmid).copies():
                 evidence = f"guest {vmid}: '{archive}' was not found on {host.node}"
+                options = guest.options_on(status.target)
                 commands = (
                     "pvesm status",
-                    f"{guest.node}# {backup_command(vmid, status.target)}  # if it was deleted",
+                    f"{guest.node}# {backup_command(vmid, status.target, options)}  # if it was deleted",
                 )
                 troubles.append(
                     Trouble(Kind.BACKUP_UNAVAILABLE, evidence, commands, f"guest/{vmid}", status.target)

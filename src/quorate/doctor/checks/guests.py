@@ -10,6 +10,7 @@ from quorate.config.backup.status import target_of
 from quorate.doctor.advice import manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
+from quorate.protection.answers import Answer
 from quorate.protection.assessment import Assessment, assess
 from quorate.protection.snapshot import Snapshot
 
@@ -38,14 +39,18 @@ def guest_troubles(
             backup.parts or {target_of(str(backup.details.get("volid") or "")): backup}
         ).items():
             for code in part.codes:
-                commands = _backup_commands(code, vmid, node, target, part.details.get("volid"))
+                commands = _backup_commands(code, vmid, node, target, part)
                 yield Trouble(Kind[code], f"guest {vmid}: {part.text}", commands, subject, target)
 
 
-def _backup_commands(code: str, vmid: int, node: str, target: str, volid: object) -> tuple[str, ...]:
-    if code.startswith("RESTORE_TEST_") and volid:
+def _backup_commands(code: str, vmid: int, node: str, target: str, part: Answer) -> tuple[str, ...]:
+    if code.startswith("RESTORE_TEST_") and (volid := part.details.get("volid")):
         return "pvenode task list --typefilter restoretest", f"pvesm test-restore {shlex.quote(str(volid))}"
     if code == Kind.BACKUP_JOB_INVALID.name:  # a backup by hand does not repair the job
         return "pvesh get /cluster/backup", f"{node}# pvesm status"
-    again = backup_command(vmid, target) if target else manual("with its storage", backup_command(vmid))
+    again = (
+        backup_command(vmid, target, part.job_options)
+        if target
+        else manual("with its storage", backup_command(vmid))
+    )
     return f"{node}# pvenode task list --typefilter vzdump", f"{node}# {again}"

@@ -82,14 +82,14 @@ def check_repositories(host: Host) -> list[Trouble]:
         return []
     local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
     last = [
-        (guest.vmid, copy.archive or "")
+        (guest.vmid, copy.archive or "", guest.options_on(copy.target))
         for guest in read_protection(host.settings, local)
         for copy in guest.watched_copies()
     ]
     with ThreadPoolExecutor(len(usable)) as pool:
         listed = dict(zip((each.name for each in usable), pool.map(_names, usable), strict=True))
     troubles = []
-    for vmid, volid in last:
+    for vmid, volid, options in last:
         storage, _, name = volid.partition(":backup/")
         # Read again: a new backup may have pruned it meanwhile
         if (
@@ -97,7 +97,8 @@ def check_repositories(host: Host) -> list[Trouble]:
             and name not in (listed[storage] or ())
             and read_status(host.cfs, vmid).on(storage).archive == volid
         ):
-            evidence, command = f"guest {vmid}: '{volid}' was not found", backup_command(vmid, storage)
+            evidence = f"guest {vmid}: '{volid}' was not found"
+            command = backup_command(vmid, storage, options)
             if listed[storage] is None:  # pvestatd publishes the storage's status only later
                 evidence = f"guest {vmid}: storage '{storage}' cannot be listed"
                 command = f"pvesm list {storage}"
