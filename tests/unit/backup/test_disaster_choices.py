@@ -10,11 +10,13 @@ from contextlib import closing
 
 import pytest
 
+from quorate.api.operations.nodes.guest.backup_owners import record_release, record_restore
 from quorate.api.operations.nodes.storage import recovery
 from quorate.backup.archives.directory import checksum_line
 from quorate.backup.archives.origin import Stamp
 from quorate.backup.container.archive import write_head
 from quorate.backup.disaster import checks, workflow
+from quorate.backup.disaster.restored_users import withhold_for_users
 from quorate.backup.vm import replacement, restore
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
@@ -315,3 +317,55 @@ def test_guest_is_not_recovered_into_the_permissions_of_the_one_it_replaced(lost
     users.write_text(users.read_text() + line)
     assert "would get access" in lost.recover(fails=True, unconfirmed=True)
     assert not lost.world.config(300).exists()
+
+
+def is_withheld(lost, path):
+    name = parse_backup_name(path.name)
+    return former_period(read_periods(Cfs(lost.world.api.settings), name.vmid), name.time) is not None
+
+
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_backups_of_a_guest_are_withheld_until_it_is_restored(lost, by_hand):
+    lost.backup(300, "1", 1)
+    paths = [lost.backup(301, guest, hour) for hour, guest in enumerate("233")]
+    lost.config(4, {300: "1", 301: "3"})
+    lost.recover(dry_run=True)
+    assert not (lost.world.mount / "backup-owners").exists()
+    lost.recover(vmid="300")
+    assert all(is_withheld(lost, path) for path in paths)
+    if by_hand:
+        record_restore(lost.world.api, 301, paths[-1].name)
+    else:
+        lost.recover()
+    assert [is_withheld(lost, path) for path in paths] == [True, False, False]
+
+
+def test_backups_named_ahead_of_the_clock_are_withheld_on_other_storages(lost):
+    hour = (int(time.time()) - START) // 3600
+    own, _ = (lost.backup(vmid, guest, hour - 2, zone=9) for vmid, guest in ((300, "1"), (301, "2")))
+    lost.config(hour - 1, {300: "1"})
+    assert "time zone" in lost.recover()
+    record_release(lost.world.api, 301)
+    assert not is_withheld(lost, own)
+    for vmid in (300, 301):
+        assert is_withheld(lost, lost.backup(vmid, "3", hour, zone=9))
+        assert not is_withheld(lost, lost.backup(vmid, "4", hour + 11))
+
+
+def test_newest_backup_is_chosen_after_a_change_of_time_zone(lost):
+    lost.backup(300, "1", 1, zone=9)
+    newest = lost.backup(300, "1", 2)
+    lost.config(100, {300: "1"})
+    assert lost.chosen() == {300: newest}
+
+
+@pytest.mark.parametrize("line", ["pool:red::100,300::\n", "acl:1:/vms/300:eve@pve:PVEVMAdmin:\n"])
+def test_restored_permissions_give_no_backups_before_the_recovery(lost, line):
+    paths = [lost.backup(300, "1", 1), lost.backup(300, "2", 2), lost.backup(100, "3", 1)]
+    lost.config(3, {300: "2"})
+    users = f"user:eve@pve:1:0::::::\n{line}".encode()
+    assert withhold_for_users(Cfs(lost.world.api.settings), users, int(time.time())) == [300]
+    assert [is_withheld(lost, path) for path in paths] == [True, True, False]
+    lost.recover()
+    paths.append(lost.backup(300, "4", (int(time.time()) - START) // 3600 + 1))
+    assert [is_withheld(lost, path) for path in paths] == [True, False, False, False]

@@ -17,7 +17,7 @@ from quorate.backup import cluster_config
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, read_stamps
 from quorate.backup.archives.reading import open_archive
-from quorate.backup.disaster.former_guests import MAX_ZONE_DIFFERENCE
+from quorate.backup.disaster.former_guests import MAX_ZONE_DIFFERENCE, named_time
 from quorate.backup.disaster.planner import (
     Choice,
     Cluster,
@@ -45,6 +45,8 @@ MAX_DAMAGED: Final = 5
 """Unreadable configurations of one cluster after which no older one is tried."""
 MAX_CLOCK_DIFFERENCE: Final = 600
 """Seconds. A new host may not have synchronized its clock yet."""
+ZONE_STEP: Final = 900
+"""Seconds. Time zones differ by multiples of it."""
 _ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
@@ -90,7 +92,13 @@ class Inventory:
     def guests(self, cluster: Cluster) -> list[Choice]:
         cfs, destroyed = self._host.cfs, set()
         backups = [each for each in self._items if isinstance(each, GuestBackup)]
-        newest = {each.identity: each for each in reversed(backups)}
+        by_identity: dict[str, list[GuestBackup]] = {}
+        for each in backups:
+            by_identity.setdefault(each.identity, []).append(each)
+        newest = {
+            identity: self._newest(own) if identity and own[0].cluster == cluster.id else own[0]
+            for identity, own in by_identity.items()
+        }
         backups = [
             self._dated(each, cluster.config.time)
             if each.identity and cluster.config and each.cluster == cluster.id
@@ -119,6 +127,19 @@ class Inventory:
                 f"newer backups with the ID {', '.join(map(str, vmids))} are of unknown origin, and are"
                 f" ignored: see 'pvesm list {self.storage} --origin 1'"
             )
+
+    def zone_lead(self, cluster: Cluster) -> int:
+        """Return the seconds by which the cluster's last backups may be named ahead of this node's clock."""
+        since = self._host.clock.now() - MAX_ZONE_DIFFERENCE
+        recent = (each for each in self._all_backups if each.cluster == cluster.id and each.time > since)
+        last = {each.vmid: each for each in sorted(recent, key=named_time)}
+        leads = (named_time(each) - self._dated(each, each.time).started for each in last.values())
+        return min(round(max([0, *leads]) / ZONE_STEP) * ZONE_STEP, MAX_ZONE_DIFFERENCE)
+
+    def vmids(self, cluster: Cluster) -> set[int]:
+        """Return all that the cluster is known to have used, regardless of ``until``."""
+        saved = cluster.config.guests if cluster.config else ()
+        return {*saved, *(each.vmid for each in self._all_backups if each.cluster == cluster.id)}
 
     def backups_with(self, vmid: int) -> list[GuestBackup]:
         """Return those of all guests and clusters, regardless of ``until``."""
@@ -152,6 +173,12 @@ class Inventory:
             )
             for node, own in configs.items()
         ] or [base]
+
+    def _newest(self, backups: Sequence[GuestBackup]) -> GuestBackup:
+        """``backups``: one guest's, latest name first. The names may be from several time zones."""
+        latest = backups[0].time
+        close = [each for each in backups if latest - each.time <= MAX_ZONE_DIFFERENCE]
+        return max(close, key=lambda each: self._dated(each, latest).started) if close[1:] else close[0]
 
     def _is_saved_by(self, item: GuestBackup | _Dump, until: int) -> bool:
         return (item.time if isinstance(item, _Dump) else self._dated(item, until).started) <= until

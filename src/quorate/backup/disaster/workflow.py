@@ -13,7 +13,7 @@ from typing import Final
 from quorate.access import changes
 from quorate.access.store import change_users
 from quorate.backup.disaster.checks import GUEST_FAILURES, Checker, Request, Step, leftover_warnings
-from quorate.backup.disaster.former_guests import after_recovery
+from quorate.backup.disaster.former_guests import after_recovery, before_recovery
 from quorate.backup.disaster.guest_types import TYPES
 from quorate.backup.disaster.inventory import Inventory
 from quorate.backup.disaster.planner import Choice, Cluster, GuestBackup, find_cluster
@@ -22,7 +22,7 @@ from quorate.backup.disaster.saved_config import CLUSTER_FIREWALL
 from quorate.backup.errors import BackupError
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.guest_records.backup_status import change_periods
-from quorate.cfs.guest_records.identity import after_restore, ensure_identity, read_identity
+from quorate.cfs.guest_records.identity import after_restore, ensure_identity, read_cluster_id, read_identity
 from quorate.config.backup import owners
 from quorate.config.guest import is_true
 from quorate.guests.core.config.store import ConfigStore
@@ -59,17 +59,23 @@ def recover(host: Host, request: Request) -> None:
             raise BackupError(
                 "another recovery is running on this node: wait for it, or stop its task"
             ) from err
-        steps = _plan(host, request)
+        host.out.line(f"reading storage '{request.storage}'")
+        inventory = Inventory(host, request.storage, request.until)
+        cluster = find_cluster(inventory.clusters(), request.cluster)
+        steps = _plan(host, request, inventory, cluster)
+        if lead := inventory.zone_lead(cluster):
+            host.out.warning(
+                f"the lost cluster's time zone was {lead / 3600:g} h ahead, so only administrators can use"
+                " the backups that are created that soon after the recovery. To avoid it, set that zone first"
+            )
         if not request.dry_run:
-            _execute(host, [step for step in steps if not step.error and step.stage is not Stage.DONE])
+            _withhold_backups(host, inventory, cluster, lead)
+            _execute(host, [step for step in steps if not step.error and step.stage is not Stage.DONE], lead)
     _summarize(host, request, steps)
 
 
-def _plan(host: Host, request: Request) -> list[Step]:
+def _plan(host: Host, request: Request, inventory: Inventory, cluster: Cluster) -> list[Step]:
     out, steps = host.out, []
-    out.line(f"reading storage '{request.storage}'")
-    inventory = Inventory(host, request.storage, request.until)
-    cluster = find_cluster(inventory.clusters(), request.cluster)
     if request.until is None:
         inventory.check_dates(cluster)
     if cluster.config is None:
@@ -111,7 +117,17 @@ def _firewall_warnings(host: Host, cluster: Cluster) -> Iterator[str]:
         yield f"the guests' firewall rules have no effect until you restore '{CLUSTER_FIREWALL}'"
 
 
-def _execute(host: Host, steps: Sequence[Step]) -> None:
+def _withhold_backups(host: Host, inventory: Inventory, cluster: Cluster, zone_lead: int) -> None:
+    """Cover the unselected and destroyed guests too: ``user.cfg`` or a later guest may have their IDs."""
+    if cluster.id != read_cluster_id(host.cfs):  # else the records have survived
+        now = int(time.time()) + zone_lead
+        for vmid in inventory.vmids(cluster):
+            if vmid not in host.cfs.guests_fresh():
+                backups = inventory.backups_with(vmid)
+                change_periods(host.cfs, vmid, partial(before_recovery, backups=backups, now=now))
+
+
+def _execute(host: Host, steps: Sequence[Step], zone_lead: int) -> None:
     for number, step in enumerate(steps, 1):
         assert step.choice.backup is not None
         title, started = f"[{number}/{len(steps)}] {step.label}", host.clock.monotonic()
@@ -119,7 +135,7 @@ def _execute(host: Host, steps: Sequence[Step]) -> None:
         try:
             if step.stage is not Stage.RESTORED:
                 _clear(host, step, step.choice.backup)
-                _restore(host, step, step.choice.backup)
+                _restore(host, step, step.choice.backup, zone_lead)
             _finish(host, step, step.choice.backup)
         except TaskInterrupted:
             raise
@@ -143,7 +159,7 @@ def _clear(host: Host, step: Step, backup: GuestBackup) -> None:
         raise BackupError("another task has taken its ID meanwhile")
 
 
-def _restore(host: Host, step: Step, backup: GuestBackup) -> None:
+def _restore(host: Host, step: Step, backup: GuestBackup, zone_lead: int) -> None:
     assert step.restore is not None
     cfs, vmid = host.cfs, backup.vmid
     progress = Progress(
@@ -163,9 +179,8 @@ def _restore(host: Host, step: Step, backup: GuestBackup) -> None:
     if (identity := ensure_identity(cfs, vmid).guest) == backup.identity:
         change_periods(cfs, vmid, lambda periods: owners.after_restore(periods, backup.time))
     else:
-        change_periods(
-            cfs, vmid, lambda periods: after_recovery(periods, backup, step.backups, progress.started)
-        )
+        now = progress.started + zone_lead
+        change_periods(cfs, vmid, lambda periods: after_recovery(periods, backup, step.backups, now))
     write_progress(cfs, backup, replace(progress, identity=identity))
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from quorate.base.settings import Settings
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, CfsError
 from quorate.configdb import backups
 from quorate.configdb.backups import BackupError
 from quorate.configdb.files import told
@@ -29,7 +29,7 @@ def main(arguments: Sequence[str], settings: Settings, now: int) -> int:
     options = _parser(settings).parse_args(arguments)
     try:
         return int(options.run(options, settings, now))
-    except (BackupError, RestoreError, InUseError, OSError) as error:
+    except (BackupError, RestoreError, InUseError, CfsError, OSError) as error:
         print(f"pmxcfs-backup: {told(error)}", file=sys.stderr)
         return FAILED
 
@@ -117,7 +117,19 @@ def _restore(options: argparse.Namespace, settings: Settings, now: int) -> int:
     print(f"saved the present database to '{saved}'")
     named = path.strip(b"/") == b"corosync.conf"
     cfs = Cfs(settings)
+    if path.strip(b"/") == b"user.cfg" and cfs.quorate():  # '/' brings the guests' records along
+        _withhold_backups(cfs, items[0].data or b"", now)
     return _report(restore.restore_to_mount(items, cfs, cluster_config=named), str(cfs.root))
+
+
+def _withhold_backups(cfs: Cfs, users: bytes, now: int) -> None:
+    from quorate.backup.disaster.restored_users import withhold_for_users  # slow to import
+
+    if vmids := withhold_for_users(cfs, users, now):
+        print(
+            f"no guest has the ID {', '.join(map(str, vmids))}:"
+            " only administrators can use their backups until the guests are restored"
+        )
 
 
 def _report(outcome: Outcome, target: str) -> int:

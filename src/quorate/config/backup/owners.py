@@ -66,8 +66,15 @@ def after_destroy(
     return _normalized(result, now)
 
 
-def after_release(periods: Sequence[Period]) -> list[Period]:
-    """A destroyed guest's users have lost their privileges. The next claim covers the last gaps again."""
+def after_release(periods: Sequence[Period], now: int) -> list[Period]:
+    """A destroyed guest's users have lost their privileges. The next claim covers the last gaps again.
+
+    That does not hold for a gap that ends after ``now``, as after a recovery from another time zone.
+    """
+    return list(periods) if any(each.until > now for each in periods) else without_last_gaps(periods)
+
+
+def without_last_gaps(periods: Sequence[Period]) -> list[Period]:
     result = list(periods)
     while result and result[-1].is_gap:
         result.pop()

@@ -33,7 +33,7 @@ def pools_of(ctx: Context, vmid: int) -> tuple[str, ...]:
 
 def record_release(ctx: Context, vmid: int) -> None:
     """Call once a destroyed guest's ACLs and pool membership are gone."""
-    change_periods(Cfs(ctx.settings), vmid, owners.after_release)
+    change_periods(Cfs(ctx.settings), vmid, lambda periods: owners.after_release(periods, int(time.time())))
 
 
 def record_restore(ctx: Context, vmid: int, archive: str) -> None:
