@@ -35,6 +35,8 @@ class Answer:
     """Of a backup answer: one for each target of the guest's jobs."""
     job_options: Mapping[str, Any] = field(default_factory=dict)
     """Of such a part: those of the job that its advice repeats."""
+    is_target_enabled: bool = True
+    """Of such a part: False if its storage is removed, disabled or not for the guest's node."""
 
     @property
     def codes(self) -> list[str]:

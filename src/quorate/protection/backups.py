@@ -40,10 +40,18 @@ class Backups:
             if not groups:
                 return by_hand
         parts = {
-            target: replace(self._on_target(guest, target, jobs), job_options=guest.options_on(target))
+            target: replace(
+                self._on_target(guest, target, jobs),
+                job_options=guest.options_on(target),
+                is_target_enabled=self._is_enabled(target, guest.node),
+            )
             for target, jobs in groups.items()
         }
         return combine_backups(parts, by_hand)
+
+    def _is_enabled(self, target: str, node: str) -> bool:
+        storage = self._snapshot.state.storages.get(target)
+        return target.startswith("/") or (storage is not None and storage.is_for(node))
 
     def _on_target(self, guest: Protection, target: str, names: list[str]) -> Answer:
         since = guest.backup.complete_since

@@ -36,3 +36,10 @@ def test_suggested_backup_prunes_nothing(volid, storage):
     guests = {100: Assessment(answers.not_asked("no HA"), backup)}
     (trouble,) = guest_troubles(guests, {100: "n1"}, (), is_quorate=True)
     assert trouble.commands[-1].endswith(f" vzdump 100 --prune-backups keep-all=1 --storage {storage}")
+
+
+def test_no_backup_to_a_removed_storage_is_suggested():
+    part = answers.Answer("warning", "no backup", "BACKUP_NONE", is_target_enabled=False)
+    guests = {100: Assessment(answers.not_asked("no HA"), answers.combine_backups({"gone": part}))}
+    (trouble,) = guest_troubles(guests, {100: "n1"}, (), is_quorate=True)
+    assert trouble.commands[-1].endswith("--storage STORAGE")

@@ -48,6 +48,9 @@ def _backup_commands(code: str, vmid: int, node: str, target: str, part: Answer)
         return "pvenode task list --typefilter restoretest", f"pvesm test-restore {shlex.quote(str(volid))}"
     if code == Kind.BACKUP_JOB_INVALID.name:  # a backup by hand does not repair the job
         return "pvesh get /cluster/backup", f"{node}# pvesm status"
+    if target and not part.is_target_enabled:
+        elsewhere = manual("with a storage that is enabled", backup_command(vmid))
+        return f"{node}# pvesm status", f"{node}# {elsewhere}"
     again = (
         backup_command(vmid, target, part.job_options)
         if target
