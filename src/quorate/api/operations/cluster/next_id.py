@@ -8,8 +8,18 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import options_of
 from quorate.cfs.client import Cfs
 from quorate.config.datacenter import id_range
-from quorate.guests.core.free_ids import free_id, reserve_id
+from quorate.guests.core.free_ids import free_id, has_volumes, ids_in_jobs, reserve_id
+from quorate.node.host import Host
 from quorate.schema import ALL, VERIFICATION_FAILED, ApiError, Context, Operation, String
+
+
+def blocking_claim(ctx: Context, vmid: int) -> str | None:
+    """Return why the caller may not take a free VMID through a pool."""
+    host = Host(settings=ctx.settings, node=ctx.node)
+    if Caller.of(ctx).may(f"/vms/{vmid}", "VM.Allocate") or vmid in host.cfs.guests_fresh():
+        return None
+    claim = "job" if vmid in ids_in_jobs(host.cfs) else "volume" if has_volumes(host, vmid) else None
+    return claim and f"a {claim} still names the ID {vmid}"
 
 
 def _next_id(ctx: Context, vmid: str | None = None) -> str:
@@ -17,6 +27,8 @@ def _next_id(ctx: Context, vmid: str | None = None) -> str:
     if vmid is not None:
         if int(vmid) in cfs.guests():
             raise ApiError(400, VERIFICATION_FAILED, {"vmid": f"VM {vmid} already exists"})
+        if _makes_guests(Caller.of(ctx).for_listing()) and (claim := blocking_claim(ctx, int(vmid))):
+            raise ApiError(400, VERIFICATION_FAILED, {"vmid": claim})
         return vmid
     lower, upper = id_range(options_of(ctx.settings))
     # Only callers who may create guests get a reservation, so that others cannot block them

@@ -10,6 +10,7 @@ from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
 from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.cluster.next_id import blocking_claim
 from quorate.api.operations.nodes.guest.backup_owners import pools_of, record_release
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
@@ -18,7 +19,6 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.guest_records.identity import end_guest
 from quorate.config.guest import is_true
 from quorate.guests.core.config.store import ConfigStore
-from quorate.guests.core.free_ids import has_volumes, ids_in_jobs
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.ha_requests import add_to_ha
 from quorate.guests.core.managed import find_managed
@@ -107,13 +107,10 @@ def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha
 
 def require_unclaimed(ctx: Context, vmid: int) -> None:
     """Keep a caller who creates guests through a pool from taking over a job or a volume. Raises ApiError."""
-    host = Host(settings=ctx.settings, node=ctx.node)
-    if Caller.of(ctx).may(f"/vms/{vmid}", "VM.Allocate") or vmid in host.cfs.guests_fresh():
-        return
-    if claim := "job" if vmid in ids_in_jobs(host.cfs) else "volume" if has_volumes(host, vmid) else "":
+    if claim := blocking_claim(ctx, vmid):
         raise ApiError(
             403,
-            f"Permission check failed (/vms/{vmid}, VM.Allocate): a {claim} still names the ID {vmid}."
+            f"Permission check failed (/vms/{vmid}, VM.Allocate): {claim}."
             f" Choose another ID, or ask an administrator to release it",
         )
 
