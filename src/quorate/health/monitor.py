@@ -178,7 +178,9 @@ class Monitor:
         snapshot = Snapshot(host)
         self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
         nodes = {host.node, *self._proxmox_nodes_to_assess(snapshot)}
-        unverified = self._arrivals.step(snapshot.state.guests, has_proxmox=bool(snapshot.proxmox))
+        unverified = self._arrivals.step(
+            snapshot.state.guests, has_proxmox=bool(snapshot.proxmox), watched=nodes
+        )
         if owners := {vmid: each.node for vmid, each in snapshot.state.guests.items() if each.node in nodes}:
             self._guests = assess(snapshot, owners.keys() - unverified)
         self._guest_troubles = [

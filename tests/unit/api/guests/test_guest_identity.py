@@ -152,6 +152,10 @@ def test_id_that_a_job_names_is_only_for_administrators(tenants, host, file, tex
     host.cfs.write(file, text.encode())
     host.cfs.write("datacenter.cfg", b"next-id: lower=500\n")
     assert tenants("GET", "/cluster/nextid", BLUE) == "501"
+    assert tenants("GET", "/cluster/nextid", vmid="500") == "500"
+    with pytest.raises(ApiError) as refusal:
+        tenants("GET", "/cluster/nextid", BLUE, vmid="500")
+    assert refusal.value.errors == {"vmid": "a job still names the ID 500"}
     tenants("POST", VMS, BLUE, vmid=501, pool="blue")
     for path, key in ((VMS, "vmid"), (f"{VMS}/501/clone", "newid")):
         with pytest.raises(ApiError, match="a job still names the ID 500"):
@@ -189,3 +193,14 @@ def test_last_backup_does_not_cover_disks_restored_from_another_guest(host, tmp_
     touch(archive := tmp_path / f"vzdump-qemu-{source}-2026_03_01-21_00_02.vma")
     restore_identity(host, 400, archive, is_new=False)
     assert status.read_status(host.cfs, 400).lacks("scsi0", "data:400/vm-400-disk-1.raw") == (source != 400)
+
+
+def test_guest_is_recognized_as_recreated_while_it_is_on_proxmox(host):
+    host.cfs.remove(CONFIG)
+    host.cfs.make_directory("nodes/n2/qemu-server")
+    arrivals, identities = Arrivals(host), []
+    for version, ctime in enumerate((5, 5, 6)):
+        host.cfs.write(path_of("n2", "qemu", 400), b"meta: ctime=%d\n" % ctime)
+        arrivals.step({400: Guest("n2", "qemu", version)}, has_proxmox=True, watched={"n2"})
+        identities.append(read_identity(host.cfs, 400).guest)
+    assert identities[0] == identities[1] != identities[2]
