@@ -66,7 +66,7 @@ def after_destroy(
     return _normalized(result, now)
 
 
-def after_release(periods: Sequence[Period], now: int) -> list[Period]:
+def after_release(periods: Sequence[Period], now: int = DAMAGED.until) -> list[Period]:
     """A destroyed guest's users have lost their privileges. The next claim covers the last gaps again.
 
     That does not hold for a gap that ends after ``now``, as after a recovery from another time zone.
