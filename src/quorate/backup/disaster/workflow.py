@@ -21,7 +21,7 @@ from quorate.backup.disaster.progress import LOCK, Progress, Stage, read_progres
 from quorate.backup.disaster.saved_config import CLUSTER_FIREWALL
 from quorate.backup.errors import BackupError
 from quorate.base.lock import LockTimeoutError, file_lock
-from quorate.cfs.guest_records.backup_status import change_periods
+from quorate.cfs.guest_records.backup_status import change_periods, read_periods
 from quorate.cfs.guest_records.identity import after_restore, ensure_identity, read_cluster_id, read_identity
 from quorate.config.backup import owners
 from quorate.config.guest import is_true
@@ -63,6 +63,7 @@ def recover(host: Host, request: Request) -> None:
         inventory = Inventory(host, request.storage, request.until)
         cluster = find_cluster(inventory.clusters(), request.cluster)
         steps = _plan(host, request, inventory, cluster)
+        _warn_of_exposure(host, inventory, cluster)
         if lead := inventory.zone_lead(cluster):
             host.out.warning(
                 f"the lost cluster's time zone was {lead / 3600:g} h ahead, so only administrators can use"
@@ -115,6 +116,17 @@ def _selected(request: Request, choices: Sequence[Choice]) -> list[Choice]:
 def _firewall_warnings(host: Host, cluster: Cluster) -> Iterator[str]:
     if cluster.config and cluster.config.has_firewall and not host.cfs.exists(CLUSTER_FIREWALL):
         yield f"the guests' firewall rules have no effect until you restore '{CLUSTER_FIREWALL}'"
+
+
+def _warn_of_exposure(host: Host, inventory: Inventory, cluster: Cluster) -> None:
+    """A guest that an administrator has created gets the backups with its ID, as an import needs it."""
+    if cluster.id != read_cluster_id(host.cfs):
+        for vmid in sorted(inventory.vmids(cluster) & host.cfs.guests_fresh().keys()):
+            if inventory.backups_with(vmid) and not read_periods(host.cfs, vmid):
+                host.out.warning(
+                    f"the users of guest {vmid} can read the lost cluster's backups with that ID."
+                    " If they are not meant to, take VM.Backup from them, or clone it to another ID"
+                )
 
 
 def _withhold_backups(host: Host, inventory: Inventory, cluster: Cluster, zone_lead: int) -> None:
