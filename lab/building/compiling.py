@@ -46,7 +46,17 @@ BUSY = (
     *("quorate.pmxcfs.store." + name for name in ("journal", "persistence")),
     *(
         "quorate.pmxcfs.tree." + name
-        for name in ("counters", "entry", "lock_timers", "paths", "rows", "send_checks", "tree", "vmlist")
+        for name in (
+            "counters",
+            "entry",
+            "feed",
+            "lock_timers",
+            "paths",
+            "rows",
+            "send_checks",
+            "tree",
+            "vmlist",
+        )
     ),
 )
 """What a created file passes through. Memory that a C library reads is held by others: a compiled function

@@ -19,7 +19,7 @@ SRC = Path(__file__).resolve().parents[2] / "src"
 _ROOMS = """
 base
 schema
-corosync fuse ipc rrd configdb
+corosync fuse ipc rrd configdb revisions
 config
 cfs
 supervisor forkserver
@@ -47,7 +47,7 @@ guests.migration
 guests.workflows
 backup
 scheduler ha
-console statd
+console statd history
 protection
 doctor
 health
@@ -91,10 +91,11 @@ base.wire daemon.corosync_conf_decision daemon.corosync_conf_machine
 daemon.corosync_conf_restart dcdb.dcdb dcdb.resolve
 dfsm.deadlines dfsm.handlers dfsm.machine dfsm.member dfsm.queues dfsm.requests dfsm.round
 dfsm.transitions dfsm.verification status.kvstore status.logring store.recovery tree.lock_timers
-tree.send_checks tree.takeover tree.tree tree.vmlist
+tree.feed tree.send_checks tree.takeover tree.tree tree.vmlist
 """
 PURE = [
     *(f"quorate.pmxcfs.{name}" for name in _RULES.split()),
+    "quorate.revisions.verdicts",
     "quorate.supervisor.supervision",
     "quorate.storage.transfer.sparse_stream",
     "quorate.backup.vma.reader",

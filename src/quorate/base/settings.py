@@ -57,6 +57,10 @@ class Settings:
         return self.state_dir / ".pmxcfs.lockfile"
 
     @property
+    def history(self) -> Path:
+        return self.state_dir / "history.db"
+
+    @property
     def backup_dir(self) -> Path:
         return self.state_dir / "backup"
 

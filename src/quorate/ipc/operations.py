@@ -47,6 +47,8 @@ class Op(IntEnum):
     """Our own: become writable without the copies of the database that the daemon is waiting for."""
     GET_WITNESSED_LOCK = 0x51524D36
     """Our own: as `GET_LOCK`, if the daemon received the last renewal itself and has missed nothing since."""
+    HISTORY = 0x51524D37
+    """Our own: a JSON request to the history, such as an audit record."""
 
 
 class LockState(NamedTuple):

@@ -29,6 +29,7 @@ from quorate.pmxcfs.daemon.corosync_conf_members import Members
 from quorate.pmxcfs.daemon.corosync_conf_writer import Propagator
 from quorate.pmxcfs.daemon.corosync_connections import ConfigurationService, QuorumService, Services
 from quorate.pmxcfs.daemon.group import Group
+from quorate.pmxcfs.daemon.history import History
 from quorate.pmxcfs.daemon.outlived import read_outlived, write_outlived
 from quorate.pmxcfs.daemon.short_timers import short_timer_nodes
 from quorate.pmxcfs.daemon.stall_guard import Watchdog
@@ -163,6 +164,7 @@ class Daemon:
         self.loop.at_end_of_round(self._end_of_round)
         self.loop.call_every(HOUSEKEEPING, self._housekeeping)
         self.watchdog.start()
+        self._history.start()
         if self._journal is not None:
             self._persistence.begin_journal()
         if self.services is not None:
@@ -175,6 +177,7 @@ class Daemon:
         """Deliver what open files hold, unmount, leave the cluster, close the database. Bounded."""
         self._deliver_open_files()
         self._ipc.stop()
+        self._history.stop()
         self.watchdog.stop()
         self._propagator.stop()
         if self._session is not None:
@@ -193,6 +196,7 @@ class Daemon:
             self.log.error("%s", error)  # noqa: TRY400 - the text is for people
         if self._journal is not None:
             self._journal.close()
+        self._history.finish()
         self.loop.close()
 
     def abandon(self) -> None:
@@ -263,9 +267,10 @@ class Daemon:
             rrd_stored=self._rrd.submit,
         )
         submitter = self._wire_cluster() if self.cluster else self._wire_local()
+        self._history = History(self.settings, self.status, lambda: self.tree, self._nodeid, self._tell)
         locks = LockOperations(
             tree=lambda: self.tree,
-            nodeid=lambda: self._database_group.machine.own.nodeid if self.cluster else 0,
+            nodeid=self._nodeid,
             monotonic=time.monotonic,
             submit=submitter.remove_lock,
             replicated=lambda: not self.cluster or self._database_group.machine.member.replicated,
@@ -274,7 +279,13 @@ class Daemon:
         self._ipc = IpcServer(
             self.loop,
             Operations(
-                self.status, lambda: self.tree, self._tell, self._counters, locks, self._accept_copies
+                self.status,
+                lambda: self.tree,
+                self._tell,
+                self._counters,
+                locks,
+                self._accept_copies,
+                self._history.serve,
             ),
             gid=self.identity.gid,
             directory=self.settings.ipc_dir,
@@ -433,7 +444,18 @@ class Daemon:
             awaited_copies=self._awaited_copies(),
         )
 
+    def _nodeid(self) -> int:
+        return self._database_group.machine.own.nodeid if self.cluster else 0
+
+    def _has_majority(self) -> bool:
+        if not self.cluster:
+            return not self._forced_local
+        member = self._database_group.machine.member
+        copies = {each.nodeid for each in member.round.synced}
+        return member.synced and member.voters is not None and member.voters.majority(copies)
+
     def _housekeeping(self) -> None:
+        self._history.tick(has_majority=self._has_majority())
         self._mount.push_old()
         self._mount.answer_interrupted()
         if self.cluster and not self._database_group.machine.synced:

@@ -79,8 +79,12 @@ class Dcdb:
             raise TakeOverError(str(error)) from error
         lost = lost_entries(old, new)
         effects: tuple[Effect, ...] = ()
+        diverged = _diverged(old, new, lost)
         if lost:
-            effects = (LostEntries(tuple(lost), diverged=_diverged(old, new, lost)),)
+            effects = (LostEntries(tuple(lost), diverged=diverged),)
+        new.feed = old.feed
+        if new.feed is not None:
+            new.feed.replaced(old.root, new.root, diverged)
         self.tree = new
         return Commit(
             (old, new), effects, (Propagate(notify=False),), partial(_is_for_another_file, old, new)

@@ -53,6 +53,7 @@ class Operations:
         counters: Callable[[], bytes] = lambda: b"{}",
         locks: LockOperations | None = None,
         accept_copies: Callable[[], None] = lambda: None,
+        history: Callable[[Peer, bytes], Answer] = lambda peer, message: _UNKNOWN,
     ) -> None:
         """``tree`` returns the present one; ``broadcast`` tells the other nodes (nothing in local mode);
         ``counters``: what the daemon counts."""
@@ -77,6 +78,7 @@ class Operations:
             Op.GET_COUNTERS: self._text(counters),
             Op.SET_STATUSES: self._set_statuses,
             Op.ACCEPT_COPIES: self._accept,
+            Op.HISTORY: history,
         }
         if locks is not None:
             self._table |= {

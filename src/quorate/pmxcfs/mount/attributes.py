@@ -71,6 +71,7 @@ class Attributes:
         if valid & Fattr.SIZE:
             if not isinstance(target, File):
                 return errno.EACCES
+            self._space.expect_change(request.pid, self._space.path_of(target))
             refused = self._write_back.truncate(target, body.size)
             if refused:
                 return refused

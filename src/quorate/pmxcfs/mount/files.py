@@ -99,6 +99,7 @@ class Files:
         guest = guest_config(path)
         if guest is not None and self._space.tree.guests.taken_elsewhere(guest):
             return errno.EEXIST
+        self._space.expect_change(request.pid, path)
         flushed = body.flags & WRITES
         if not flushed or body.flags & os.O_EXCL or guest is not None or path == CLUSTER_CONFIG:
             self._create_and_wait(request, parent, body, path)
@@ -129,6 +130,7 @@ class Files:
             file = self._created(parent, name, path)
             return errno.ENOENT if file is None else self._space.entry_reply(file)
 
+        self._space.expect_change(request.pid, path)
         self._answers.send(FsMessage(FsOp.CREATE, path), request, then)
         return None
 
@@ -267,6 +269,8 @@ class Files:
 
     def _truncated(self, request: r.Request, file: File, flags: int, then: Callable[[], Reply]) -> Reply:
         """The answer to an open, after the truncation that it may ask for."""
+        if flags & (WRITES | os.O_TRUNC):
+            self._space.expect_change(request.pid, self._space.path_of(file))
         if flags & os.O_TRUNC:
             refused = self._write_back.truncate(file, 0)
             if refused:

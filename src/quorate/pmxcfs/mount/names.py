@@ -102,6 +102,7 @@ class Names:
             parent.appears(body.name)
             return self._space.entry_reply(self._space.inodes.for_entry(entry))
 
+        self._space.expect_change(request.pid, path, True)
         self._answers.send(FsMessage(FsOp.MKDIR, path), request, then)
         return None
 
@@ -165,6 +166,8 @@ class Names:
 
         locks = (each.nodeid for each in (moved, replaced) if each is not None)
         back = self._write_back.hold(moved, replaced)
+        for name in (path, to):
+            self._space.expect_change(request.pid, name, isinstance(moved, Directory))
         self._answers.send(FsMessage(FsOp.RENAME, path, to), request, then, body.newdir, *locks, back=back)
         return None
 
@@ -214,6 +217,7 @@ class Names:
 
         locks = () if known is None else (known.nodeid,)
         back = self._write_back.hold(known)
+        self._space.expect_change(request.pid, path, entry.is_directory)
         self._answers.send(FsMessage(FsOp.DELETE, path), request, then, *locks, back=back)
         return None
 

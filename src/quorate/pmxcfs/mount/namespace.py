@@ -74,6 +74,12 @@ class Namespace:
         directory = self.tree.path_of(parent.entry)
         return directory + b"/" + name if directory else name
 
+    def expect_change(self, thread: int, path: bytes | None, is_directory: bool = False) -> None:
+        """Tell the history who is about to change a path."""
+        feed = self.tree.feed
+        if feed is not None and path is not None:
+            feed.expect(thread, path, is_directory)
+
     # Inodes that another node removed after the kernel looked them up
 
     def gone(self, thread: int, nodeid: int) -> int:

@@ -84,6 +84,8 @@ class Status:
         self.cluster = cluster
         self.info: ClusterInfo | None = None
         self.clinfo_version = 0
+        self.listeners: dict[bytes, Callable[[str, bytes], None]] = {}
+        """By key: gets each value of another node with its name, instead of the store."""
         self._tree, self._quorate, self._now = tree, quorate, now
         self._rrd_stored = rrd_stored
         self._started = now()
@@ -335,6 +337,9 @@ class Status:
             return f"key {key!r}: its value of {len(value)} bytes breaks the rules"
         if key == NODE_IP:
             self._set_ip(node.name, _text(value))
+            return ""
+        if key in self.listeners:
+            self.listeners[key](node.name, value)
             return ""
         if key.startswith(RRD):
             stored = self._store_rrd(key, value)

@@ -15,6 +15,7 @@ from quorate.pmxcfs.base.wire import FsOp
 from quorate.pmxcfs.tree import load
 from quorate.pmxcfs.tree.counters import ChangeCounters
 from quorate.pmxcfs.tree.entry import DIRECTORY, REGULAR, Change, ChangeOp, Entry
+from quorate.pmxcfs.tree.feed import Feed
 from quorate.pmxcfs.tree.lock_timers import LockTable
 from quorate.pmxcfs.tree.paths import LOCK_DIRECTORY, guest_config, is_lock_path, split_path
 from quorate.pmxcfs.tree.rows import Row
@@ -38,6 +39,7 @@ class Tree:
         "changes",
         "dropped",
         "error",
+        "feed",
         "guests",
         "locks",
         "origin",
@@ -59,6 +61,8 @@ class Tree:
     """Copied into every Change; the caller of an operation notes here where it came from."""
     dropped: dict[int, Change]
     """Inodes that are gone from memory while their rows stay in the database until the next change (W9)."""
+    feed: Feed | None
+    """Gets what `apply` changes."""
     guests: GuestRegistry
     versions: ChangeCounters
     locks: LockTable
@@ -70,6 +74,7 @@ class Tree:
         self.total_size = sum(entry.size for entry in entries.values())
         self.error = False
         self.origin = None
+        self.feed = None
         self.dropped = {}
         self.guests = GuestRegistry()
         self.versions = ChangeCounters()
@@ -204,6 +209,12 @@ class Tree:
 
     def apply(self, message: wire.FsMessage, writer: int, time: int, now: float) -> int:
         """Apply a file message of the total order (core 7.4) from node ``writer``; ``time``: its header's."""
+        result = self._apply(message, writer, time, now)
+        if result >= 0 and self.feed is not None and message.path is not None:
+            self.feed.applied(self.root, self.changes[-1], message.path, message.to)
+        return result
+
+    def _apply(self, message: wire.FsMessage, writer: int, time: int, now: float) -> int:
         path, op = message.path, message.op
         if path is None or (op is FsOp.RENAME and message.to is None):
             return -EREMOTEIO

@@ -1,0 +1,38 @@
+"""Keeps secrets out of audit records and displayed files. Names decide, so a new option is covered. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+MASK: Final = "<hidden>"
+_WORDS: Final = "passw|passphrase|secret|key|token|ticket|otp|challenge|community"
+_FREE_FORM: Final = "body|cmd-opts|code|command|data|env|header|input-data|tfa|url|value|lxc\\.environment.*"
+_PUBLIC: Final = "keyboard|keyctl|tokenid|tokens|password-saved|pre-enrolled-keys"
+_NAME: Final = f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})"
+_INLINE: Final = r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community)"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
+_LOGIN: Final = r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)"
+_LINE: Final = r"([\s#]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S"
+
+
+def is_secret_name(name: str) -> bool:
+    return re.fullmatch(_NAME, name) is not None
+
+
+def mask_value(text: str) -> str:
+    """Hide passwords inside a URL or a list of options."""
+    if "PRIVATE KEY" in text:
+        return MASK
+    if ":" not in text and "=" not in text:
+        return text
+    return re.sub(_INLINE, rf"\1{MASK}", re.sub(_LOGIN, rf"\1{MASK}", text))
+
+
+def mask_line(line: str) -> str:
+    if line.lstrip().startswith("user:") and len(fields := line.split(":")) > 8:
+        return ":".join([*fields[:8], MASK, ""]) if fields[8].strip() not in ("", "x") else line
+    if re.match(r"token:[^:\s]+![^:\s]+:|acl:", line):  # of user.cfg, which has no token's secret
+        return line
+    if (match := re.match(_LINE, line)) and is_secret_name(match[2]):
+        return "".join(match.groups()) + MASK
+    return mask_value(line)
