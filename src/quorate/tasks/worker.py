@@ -25,6 +25,7 @@ from quorate.base.errors import QuorateError
 from quorate.base.process.fork import detach, fork_child
 from quorate.base.settings import Settings
 from quorate.base.waiting import wait_until
+from quorate.cfs import audit
 from quorate.cfs.log import record
 from quorate.tasks.guarded import open_log
 from quorate.tasks.log import STATUS_TAIL_BYTES, task_status
@@ -213,6 +214,7 @@ def _launch(
         upid = _register(name_read, kind, ident, user, settings)
         os.write(go_write, str(upid).encode())
         registered = True
+        audit.task_started(str(upid))
     finally:
         # A child that reads the end instead of its UPID goes away without having done anything.
         os.close(go_write)
@@ -285,6 +287,7 @@ def _run(
     _reset_signals()
     if foreground:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # also for the programs that it runs
+    audited = audit.begin_task(settings, str(upid), upid.type, upid.id, upid.user)
     try:
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         func(upid)
@@ -296,6 +299,7 @@ def _run(
         last = f"TASK ERROR: {_error_text(err)}"
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
+    audited.finish(last.removeprefix("TASK ").replace("ERROR", "failed", 1))
     return _close(upid, store, last, settings)
 
 

@@ -12,6 +12,7 @@ from urllib.parse import quote
 from quorate.api.dispatch.outages import mark_outage
 from quorate.api.http.protocol import IMAGE_FORMAT, Answer, failure, plain, success
 from quorate.api.http.results import PIECES, Download, Encoded, Image, Page, Stream
+from quorate.cfs.audit import recording
 from quorate.schema import ApiError, Context, Operation, Proof
 
 if TYPE_CHECKING:
@@ -28,7 +29,8 @@ def run_operation(
 ) -> object:
     """The handler's result. Every failure comes out as `ApiError`. ``words``: see quorate.schema.Boolean."""
     try:
-        return operation.call(context, parameters, words=words)
+        with recording(operation, context, parameters):
+            return operation.call(context, parameters, words=words)
     except ApiError:
         raise
     except _PROGRAMMING_ERRORS as err:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import field
 
 from quorate.access.directory import AuthenticationError, Directory
@@ -31,7 +32,9 @@ from quorate.api.http.protocol import (
     one_line,
 )
 from quorate.base.dataclass import dataclass
-from quorate.schema import VERIFICATION_FAILED, ApiError, Operation, verified
+from quorate.base.settings import Settings
+from quorate.cfs.audit import record_refusal
+from quorate.schema import VERIFICATION_FAILED, ApiError, Context, Operation, verified
 from quorate.schema.permissions import ROOT, WORLD
 
 _log = logging.getLogger(__name__)
@@ -96,6 +99,8 @@ class Gate:
     privileged: bool
     check_token: TokenCheck
     is_online: Callable[[str], bool] = field(default=lambda node: True)
+    settings: Settings | None = None
+    """With them, refused changes are recorded in the history."""
 
     def decide(self, request: Request, address: Address) -> Decision:
         """What to do with a request. Refusals and errors come back as answers."""
@@ -111,7 +116,7 @@ class Gate:
                 return Answered(_no_formatter(address), user)
             if isinstance(match, ApiError):
                 return Answered(failure(match, form), user)
-            self._check_permission(request, match, user)
+            self._authorize(request, match, user)
             return self._place(request, address, match, user)
         except Refusal as refusal:
             return Answered(refusal.answer(), user)
@@ -148,6 +153,18 @@ class Gate:
             if not self.directory.keys.check_csrf_token(token, user):
                 raise Refusal(401, "Permission denied - invalid csrf token", body=False)
         return user
+
+    def _authorize(self, request: Request, match: Match, user: str) -> None:
+        try:
+            self._check_permission(request, match, user)
+        except ApiError as error:
+            if self.settings is not None:
+                values: Mapping[str, object] = match.parameters
+                with suppress(ApiError, Refusal):
+                    values = self._all_parameters(request, match)
+                ctx = Context(settings=self.settings, user=user, node=self.node, client_ip=request.client_ip)
+                record_refusal(match.operation, ctx, values, error.message)
+            raise
 
     def _check_permission(self, request: Request, match: Match, user: str) -> None:
         operation = match.operation

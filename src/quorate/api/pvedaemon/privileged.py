@@ -66,6 +66,7 @@ class Privileged:
             directory=self._directory,
             node=node,
             privileged=True,
+            settings=settings,
             check_token=self._directory.user_of_token,
         )
 

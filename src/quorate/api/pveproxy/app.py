@@ -94,6 +94,7 @@ class App:
             privileged=False,
             check_token=TokenCache(settings.api_socket).user_of_token,
             is_online=lambda other: is_online(settings, other),
+            settings=settings,
         )
 
     def end_events(self) -> None:
