@@ -52,11 +52,16 @@ def change_users(settings: Settings, *, write: bool = True) -> Iterator[tuple[Us
         yield config, held
         held.remaining()
         if write:
-            if deleted := before - config.users.keys():  # first: readers load it when user.cfg changes
-                now = int(time.time())
-                earlier = parse_deletions(encode(_text(cfs, DELETIONS)), now)
-                cfs.write(DELETIONS, json.dumps(earlier | dict.fromkeys(sorted(deleted), now)).encode())
+            note_deletions(cfs, before - config.users.keys())
             cfs.write(USERS, encode(change_text(text, config)))
+
+
+def note_deletions(cfs: Cfs, users: set[str]) -> None:
+    """Invalidate the users' tickets. Call it first: readers load the record when user.cfg changes."""
+    if users:
+        now = int(time.time())
+        earlier = parse_deletions(encode(_text(cfs, DELETIONS)), now)
+        cfs.write(DELETIONS, json.dumps(earlier | dict.fromkeys(sorted(users), now)).encode())
 
 
 @contextmanager

@@ -13,6 +13,8 @@ PRODUCT_FIELD: Final = "quorate"
 """Of the published version: quorate's own. The other fields imitate Proxmox VE's."""
 COMPANIONS_FIELD: Final = "quorate-companions"
 """Published by the nodes that read companion files: those after 0.4."""
+HISTORY_FIELD: Final = "quorate-history"
+"""Published by the nodes that keep a history of /etc/pve."""
 _BUILDS_WITHOUT_FIELD: Final = ("fe753b2355636412", "ad99ab19ad8f989a", "70dd5065c786e69a")
 """The ``repoid`` of 0.1.0, 0.3.0 and 0.4.0."""
 

@@ -1,4 +1,4 @@
-"""Reports changes to /etc/pve that this node lost when its copy was merged with another one (G3)."""
+"""Reports changes to /etc/pve that a merge dropped (G3) while this node had no working history."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import shlex
 import tarfile
 import time
 import zlib
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,8 @@ from typing import Final
 from quorate.configdb.files import REPLACED_PREFIX, REPLACED_SUFFIX, kept_files, made_at
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
+from quorate.revisions.database import HistoryError, opened
+from quorate.revisions.events import SYNC
 
 REPORT_SECONDS: Final = 7 * 86400
 MAX_NAMES: Final = 5
@@ -26,7 +29,9 @@ def check_merges(host: Host) -> list[Trouble]:
     troubles = []
     for archive in kept_files(host.settings.backup_dir, REPLACED_PREFIX, REPLACED_SUFFIX):
         merged = made_at(archive, REPLACED_PREFIX, REPLACED_SUFFIX)
-        if host.clock.now() - merged > REPORT_SECONDS or not (names := _describe_files(archive)):
+        if host.clock.now() - merged > REPORT_SECONDS or _is_in_history(host, merged):
+            continue
+        if not (names := _describe_files(archive)):
             continue
         when, path = time.strftime("%F %T", time.localtime(merged)), shlex.quote(str(archive))
         commands = (
@@ -35,6 +40,14 @@ def check_merges(host: Host) -> list[Trouble]:
         )
         troubles.append(Trouble(Kind.CONFIG_REPLACED, f"on {host.node} at {when}: {names}", commands))
     return troubles
+
+
+def _is_in_history(host: Host, merged: int) -> bool:
+    """That tells exactly what was dropped, and has a finding of its own."""
+    with suppress(HistoryError), opened(host.settings.history) as db:
+        query = "SELECT 1 FROM gaps WHERE cause = ? AND has_diverged AND abs(time - ?) < 60"
+        return db.execute(query, (SYNC, merged)).fetchone() is not None
+    return False
 
 
 def _describe_files(archive: Path) -> str:

@@ -685,6 +685,21 @@ class Kind(Enum):
         "a shared setting is not in effect on every node",
         "It is suspended, or some nodes ignore it. Proxmox VE erases what it does not understand.",
     )
+    CONFIG_DROPPED = (
+        _ERROR,
+        "a merge has dropped acknowledged changes to /etc/pve",
+        "Two copies were changed independently, and the other one won. The history can repeat the changes.",
+    )
+    GUEST_VANISHED = (
+        _ERROR,
+        "a guest has lost its config",
+        "It was not destroyed, so its disks still exist. Nothing manages it or backs it up.",
+    )
+    HISTORY_FAILING = (
+        _WARNING,
+        "the history of /etc/pve is incomplete",
+        "Changes still work, but this node may be unable to show or undo them.",
+    )
     CONFIG_REPLACED = (
         _WARNING,
         "a merge has dropped changes to /etc/pve",

@@ -25,14 +25,16 @@ def test_changes_lost_to_a_lone_daemon_are_saved_and_reported(laboratories, allo
             node.systemctl("start", "pve-cluster")
         wait_writable(majority[0])
         sh(majority[0], "echo confirmed > /etc/pve/note")
+        with_history, without = majority
+        sh(without, "cd /var/lib/pve-cluster; mv history.db* /root; mkdir history.db")
         for node in lab.nodes:
             sh(node, f"systemctl start pve-cluster {CLIENTS}")
 
-        found = wait_findings(lone, "CONFIG_REPLACED node/n2", "CONFIG_REPLACED node/n3")
-        for node in majority:
-            finding = found[f"CONFIG_REPLACED node/{node.name}"]
-            assert "'note'" in finding["evidence"]
-            follow_advice(majority, node, [finding])
-            sh(node, "test ! -e /etc/pve/note")
-            assert sh(node, "tar -xOf /root/replaced-* note 2>/dev/null") == "confirmed\n"
+        found = wait_findings(lone, *(keys := ("CONFIG_DROPPED node/n2", "CONFIG_REPLACED node/n3")))
+        assert all("'note'" in found[key]["evidence"] for key in keys)
+        follow_advice(majority, without, [found[keys[1]]])
+        sh(without, "test ! -e /etc/pve/note; rmdir /var/lib/pve-cluster/history.db")
+        assert sh(without, "tar -xOf /root/replaced-* note 2>/dev/null") == "confirmed\n"
+        follow_advice(majority, with_history, [found[keys[0]]], decide=True)
+        assert sh(with_history, "cat /etc/pve/note") == "confirmed\n"
         wait_findings(lone, only=True)

@@ -37,6 +37,7 @@ _MODULES: Final = {
     "firewall.all": "cluster/firewall nodes/*/firewall nodes/*/lxc nodes/*/qemu",
     "cluster.next_id": "cluster/nextid",
     "cluster.config": "cluster/config",
+    "history.routes": "cluster/history",
     "cluster.links": "cluster/links",
     "cluster.mappings": "cluster/mapping",
     "cluster.network_changes": "cluster/config nodes/*/renamed",

@@ -36,6 +36,7 @@ _INDEX_PATHS: Final = {
     "/cluster/ha": "id",
     "/cluster/ha/fencing": "name",
     "/cluster/ha/status": "name",
+    "/cluster/history": "name",
     "/cluster/mapping": "name",
     "/cluster/metrics": "name",
     "/cluster/sdn": "id",

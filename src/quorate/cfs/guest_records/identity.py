@@ -136,12 +136,12 @@ def verify_guest(
     return is_new
 
 
-def sweep(cfs: Cfs, node: str) -> int:
+def sweep(cfs: Cfs, node: str, keep: Iterable[int] = ()) -> int:
     """Give the node's guests identities, and forget guests that no longer exist; return their number."""
     guests = cfs.guests()
     for vmid in (vmid for vmid, guest in guests.items() if guest.node == node):
         ensure_identity(cfs, vmid)
-    for vmid in (gone := table.recorded_ids(cfs) - guests.keys()):
+    for vmid in (gone := table.recorded_ids(cfs) - {*guests, *keep}):
         with records_lock(cfs, vmid):
             if vmid not in cfs.guests_fresh():
                 _retire(cfs, vmid, int(time.time()))

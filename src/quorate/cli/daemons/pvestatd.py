@@ -19,12 +19,19 @@ def run(settings: Settings) -> None:
     with loading_modules():
         from quorate.api.operations.root import version_info
         from quorate.cfs.peers import SPARES_FIELD
-        from quorate.cfs.products import COMPANIONS_FIELD, PRODUCT_FIELD
+        from quorate.cfs.products import COMPANIONS_FIELD, HISTORY_FIELD, PRODUCT_FIELD
         from quorate.statd.daemon import serve
 
     try:
         serve(
-            settings, {**version_info(), PRODUCT_FIELD: __version__, SPARES_FIELD: "1", COMPANIONS_FIELD: "1"}
+            settings,
+            {
+                **version_info(),
+                PRODUCT_FIELD: __version__,
+                SPARES_FIELD: "1",
+                COMPANIONS_FIELD: "1",
+                HISTORY_FIELD: "1",
+            },
         )
     except AlreadyRunningError as err:
         raise ServiceError(f"unable to start: {err} (see 'systemctl status pvestatd')") from err

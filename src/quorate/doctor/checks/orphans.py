@@ -17,6 +17,7 @@ from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.lost_writes import find_left
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.volumes.ownership import older_finder
+from quorate.history.losses import missing_guests
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.places import Places
@@ -38,7 +39,7 @@ def check_orphans(host: Host) -> list[Trouble]:
     shared = {name for name, storage in storages.definitions().items() if storage.shared}
     here: set[str] = set()
     anywhere: set[str] = set()
-    busy = set()
+    busy = missing_guests(host)
     for vmid, guest in guests.items():
         try:
             text = decode(host.cfs.read(path_of(guest.node, guest.kind, vmid)))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.doctor import storages
-from quorate.doctor.checks import zfs
+from quorate.doctor.checks import history, zfs
 from quorate.doctor.checks.acme import check_acme
 from quorate.doctor.checks.archives import check_archives, check_left_archives
 from quorate.doctor.checks.backup import check_backups
@@ -169,6 +169,7 @@ CHECKS: Final = (
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
     Check("merges of /etc/pve", check_merges, needs_mount=False, interval=REGULAR),
+    Check("the history of /etc/pve", history.check_history, timeout=history.TIMEOUT, interval=REGULAR),
     Check("shared settings", check_shared_settings, interval=REGULAR),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),

@@ -121,7 +121,9 @@ def has_volumes(host: Host, vmid: int) -> bool:
 
 
 def _named_ids(cfs: Cfs) -> set[int]:
-    return ids_in_jobs(cfs).keys() | loose_ids(cfs)
+    """An identity without a guest is that of one whose config was deleted."""
+    identities = {int(path.stem) for path in cfs.root.glob("backup-status/*.origin") if path.stem.isdecimal()}
+    return ids_in_jobs(cfs).keys() | loose_ids(cfs) | identities
 
 
 def _read(cfs: Cfs, path: str) -> str:

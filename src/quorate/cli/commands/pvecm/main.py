@@ -21,6 +21,7 @@ from quorate.base.settings import Settings
 from quorate.cli.commands.pvecm import (
     check as pvecm_check,
     doctor as pvecm_doctor,
+    history as pvecm_history,
     network as pvecm_network,
     upgrade as pvecm_upgrade,
 )
@@ -29,8 +30,9 @@ from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.operation_commands import Entry, operation_command
 from quorate.cli.framework.program import run_command_line
 from quorate.cli.framework.root_commands import NOT_MOUNTED, is_mounted, tree_with_help
-from quorate.schema import Array, Boolean, Operation, Parameters, String
+from quorate.schema import Array, Boolean, Context, Operation, Parameters, String
 from quorate.schema.formats import FINGERPRINT_PATTERN
+from quorate.schema.permissions import ROOT
 
 PROGRAM: Final = "pvecm"
 
@@ -55,6 +57,8 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
         return complete_from_environment(tree, os.environ, KnownNames(settings))
     if argv and argv[0] == "verifyapi":
         return 0
+    if argv and argv[0] == "history" and (len(argv) == 1 or argv[1].startswith("-")):
+        argv = ["history", "list", *argv[1:]]
     return tree.run(argv, prepare=lambda command: _prepare(command, settings))
 
 
@@ -68,6 +72,7 @@ def build_tree(settings: Settings) -> CommandTree:
     commands = [
         *pvecm_network.commands(settings),
         *pvecm_upgrade.commands(settings),
+        *pvecm_history.commands(settings),
         operation_command(settings, "token list", Entry("", ()), join_tokens.LIST, group=1),
         operation_command(settings, "token revoke", Entry("", ("token",)), join_tokens.REVOKE, group=1),
         operation_command(settings, "mute", Entry("", ("code", "subject")), MUTE, group=2),
@@ -114,7 +119,7 @@ def _command(
     return lambda settings: Command(
         name=name,
         group=group,
-        run=partial(_run, function, settings),
+        run=partial(_run, function, told, settings),
         positionals=positionals,
         description=told.description if isinstance(told, Operation) else told,
         parameters=declared if parameters is None else parameters,
@@ -122,8 +127,15 @@ def _command(
     )
 
 
-def _run(function: str, settings: Settings, params: dict[str, Any]) -> int:
-    return load(function)(settings, params)
+def _run(function: str, told: Operation | str, settings: Settings, params: dict[str, Any]) -> int:
+    if isinstance(told, str) or told.method == "GET" or params.get("plan"):
+        return load(function)(settings, params)
+    from quorate.cfs.audit import recording
+
+    with recording(told, Context(settings=settings, user=ROOT, node=""), params) as record:
+        if status := load(function)(settings, params):
+            record.result = f"failed: exit status {status}"
+    return status
 
 
 def load(function: str) -> Callable[[Settings, dict[str, Any]], int]:

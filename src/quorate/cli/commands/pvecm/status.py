@@ -25,6 +25,11 @@ NOT_QUORATE: Final = 2
 TOOL_SECONDS: Final = 30.0
 """The tool normally responds immediately, but would never exit if Corosync hangs."""
 
+SPLIT_RISK: Final = (
+    "If the missing nodes change /etc/pve too, one side's changes are dropped when they meet."
+    " 'pvecm history dropped' then lists them."
+)
+
 
 def quorumtool(settings: Settings, arguments: Sequence[str]) -> int:
     """Run the quorum tool; return its exit status. Raises CommandFailed if this node is not in a cluster."""
@@ -82,6 +87,8 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
         except CommandError as e:
             raise CommandFailed(f"{wanted} votes are expected, but without an end: {e}") from e
         with suppress(CfsError):  # Corosync accepts the value even while pmxcfs is down
+            if not all(member.online for member in host.cfs.members().nodes.values()):
+                print(SPLIT_RISK, file=sys.stderr)
             if (warning := expected_votes_warning(host)) is not None:
                 print(warning, file=sys.stderr)
     return status

@@ -1,0 +1,204 @@
+"""The handlers of `routes`, and of other nodes' requests."""
+
+from __future__ import annotations
+
+import posixpath
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+from importlib import import_module
+from itertools import islice
+from typing import Any, Final
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.dispatch.gate import ONLY_ROOT
+from quorate.cfs import audit
+from quorate.config.availability.durations import parse_duration
+from quorate.history import losses, peers, undo
+from quorate.history.edits import Edit
+from quorate.history.guest_configs import apply_to_guest
+from quorate.history.listing import Change, Filter, Reader, revisions_below
+from quorate.history.outcome import Outcome, outcome
+from quorate.node.host import Host
+from quorate.revisions.database import Database, HistoryError
+from quorate.revisions.paths import guest_config
+from quorate.schema import ApiError, Context
+from quorate.schema.parameters import VERIFICATION_FAILED, verified
+from quorate.schema.permissions import ROOT
+
+_LINKS: Final = {"local": "", "qemu-server": "/qemu-server", "lxc": "/lxc"}
+_UNCERTAIN: Final = "possibly: no node that has seen the other side's changes could be asked"
+
+
+def changes(ctx: Context, guest: str | None = None, limit: int = 50, **given: str) -> object:
+    wanted = Filter(None if guest is None else int(guest), user=given.get("user"))
+    if "path" in given:
+        wanted = wanted._replace(path=_relative(ctx, given["path"]))
+    if "since" in given:
+        wanted = wanted._replace(since=_time("since", given["since"]))
+    if "until" in given:
+        wanted = wanted._replace(until=_time("until", given["until"]) + 0.999)
+    with peers.completed(_host(ctx)) as (db, warnings):
+        reader = _reader(ctx, db)
+        found = [*map(reader.describe, islice(reader.changes(wanted), limit))]
+        since = found[-1]["time"] if len(found) == limit else wanted.since
+        return {"changes": found, "warnings": warnings + reader.gaps(since, wanted.until)}
+
+
+def show(ctx: Context, change: str) -> object:
+    with peers.completed(_host(ctx)) as (db, _):
+        return (reader := _reader(ctx, db)).describe(_find(reader, change), with_differences=True)
+
+
+def revert(ctx: Context, change: str, dry_run: bool = False) -> object:
+    with peers.completed(_host(ctx)) as (db, warnings):
+        found = _find(_reader(ctx, db), change)
+        are_options = all(guest_config(each.path) and each.action == "changed" for each in found.files)
+        if ctx.user != ROOT and not (found.is_whole and are_options):
+            raise ApiError(
+                403, "Permission check failed (only root@pam may revert more than a guest's options)"
+            )
+        return {"files": _apply(ctx, db, undo.reverting(db, found), dry_run), "warnings": warnings}
+
+
+def restore(ctx: Context, path: str, at: str | None = None, dry_run: bool = False) -> object:
+    when = None if at is None else _time("at", at)
+    with peers.completed(host := _host(ctx)) as (db, warnings):
+        edits = undo.restoring(host, db, _relative(ctx, path), when)
+        if when is not None:
+            warnings += _reader(ctx, db).gaps(when + 1, when)
+        return {"files": _apply(ctx, db, edits, dry_run), "warnings": warnings}
+
+
+def dropped(ctx: Context, path: str = "") -> object:
+    with peers.completed(_host(ctx)) as (db, warnings):
+        return {"files": [*map(_described, _losses(ctx, db, path, warnings))], "warnings": warnings}
+
+
+def reapply(ctx: Context, path: str = "", dry_run: bool = False) -> object:
+    with peers.completed(host := _host(ctx)) as (db, warnings):
+        results = losses.reapply(host, db, _losses(ctx, db, path, warnings), dry_run=dry_run)
+    if (record := audit.CURRENT.get()) and any(each["conflicts"] for each in results):
+        record.result = "conflicts remain"
+    return {"files": results, "warnings": warnings}
+
+
+def dismiss(ctx: Context, path: str = "") -> object:
+    with peers.completed(host := _host(ctx)) as (db, warnings):
+        found = _losses(ctx, db, path, warnings)
+        gone = [
+            row for row in losses.vanished(host, db).values() if path and _is_below(ctx, row["path"], path)
+        ]
+    losses.settle(
+        host,
+        [*(key for each in found for key in each.keys), *((row["path"], row["version"]) for row in gone)],
+    )
+    files = [*map(_described, found), *(outcome(Edit(row["path"], b"", None)) for row in gone)]
+    return {"files": files, "warnings": warnings}
+
+
+def erase(ctx: Context, path: str) -> object:
+    with peers.completed(host := _host(ctx)) as (db, warnings):
+        if not (name := _relative(ctx, path)) or not revisions_below(db, name):
+            raise ApiError(400, VERIFICATION_FAILED, {"path": "name a file or directory that has a history"})
+    peers.announce(host, {"erase": name})
+    warnings += (
+        f"node '{node}' is offline: repeat this once it is back" for node in peers.witnesses(host)[1]
+    )
+    return {"files": [], "warnings": warnings}
+
+
+def answer_peer(ctx: Context, request: Mapping[str, Any]) -> object:
+    host = _host(ctx)
+    if "losses" in request:
+        with peers.completed(host) as (db, _):
+            return [each.to_json() for each in losses.local_losses(db)]
+    audit.request(ctx.settings, {"attach": request["change"]})
+    update = partial(_update, replace(ctx, user=request["user"])) if request["user"] else None
+    return [
+        apply_to_guest(host, undo.from_json(each), update, dry_run=request["dry_run"])
+        for each in request["edits"]
+    ]
+
+
+def _apply(ctx: Context, db: Database, edits: Sequence[Edit], dry_run: bool) -> list[Outcome]:
+    applier = undo.Applier(_host(ctx), db, ctx.user, partial(_update, ctx))
+    has_begun, results = applier.all_or_none(edits, dry_run=dry_run)
+    conflicts = [f"{each['path']}: {text}" for each in results for text in each["conflicts"]]
+    if conflicts and not dry_run:
+        raise ApiError(
+            500,
+            "\n".join(["not everything was applied:" if has_begun else "nothing was changed:", *conflicts]),
+        )
+    return results
+
+
+def _update(ctx: Context, kind: str, vmid: int, parameters: dict[str, str], dry_run: bool) -> None:
+    """Change a config exactly as the caller could through the API."""
+    declared = import_module(f"quorate.api.operations.nodes.{kind}.config").OPERATIONS
+    operation = next(each for each in declared if each.method == "PUT" and each.path.endswith("/config"))
+    given = {**parameters, "node": ctx.node, "vmid": str(vmid)}
+    values = verified(given, operation.parameters, words=True)
+    if ctx.user != ROOT:
+        if (refusal := operation.permission.refusal(Caller.of(ctx), values)) is not None:
+            raise ApiError(403, f"Permission check failed ({refusal})")
+        if names := operation.root_only & given.keys():
+            raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(names, ONLY_ROOT))
+    if not dry_run:
+        operation.call(ctx, given, words=True)
+
+
+def _losses(ctx: Context, db: Database, path: str, warnings: list[str]) -> list[losses.Loss]:
+    found, unasked = losses.all_losses(_host(ctx), db)
+    warnings += unasked
+    return sorted(
+        (each for each in found if _is_below(ctx, each.edit.path, path)),
+        key=lambda each: not each.consequences(),
+    )
+
+
+def _described(loss: losses.Loss) -> Outcome:
+    return outcome(loss.edit, notes=[*loss.consequences(), *([] if loss.is_certain else [_UNCERTAIN])])
+
+
+def _find(reader: Reader, change: str) -> Change:
+    try:
+        return reader.change(change)
+    except HistoryError as err:
+        raise ApiError(404, str(err)) from err
+
+
+def _is_below(ctx: Context, path: str, directory: str) -> bool:
+    return f"{path}/".startswith(f"{_relative(ctx, directory)}/".lstrip("/"))
+
+
+def _relative(ctx: Context, path: str) -> str:
+    name = posixpath.normpath(f"/{path.lstrip('/')}") + "/"
+    first, _, rest = name.removeprefix("/etc/pve/").lstrip("/").partition("/")
+    first = f"nodes/{ctx.node}{_LINKS[first]}" if first in _LINKS else first
+    return f"{first}/{rest}".strip("/")
+
+
+def _time(name: str, text: str) -> float:
+    with suppress(ValueError):
+        return time.time() - parse_duration(text)
+    with suppress(ValueError, OverflowError, OSError):
+        return (
+            int(text)
+            if text.isdecimal() and 8 < len(text) < 12
+            else datetime.fromisoformat(text.strip()).timestamp()
+        )
+    raise ApiError(
+        400, VERIFICATION_FAILED, {name: "expected a time such as '2030-12-31 18:00', or an age such as '2h'"}
+    )
+
+
+def _reader(ctx: Context, db: Database) -> Reader:
+    return Reader(db, _host(ctx).cfs, Caller.of(ctx).for_listing())
+
+
+def _host(ctx: Context) -> Host:
+    return Host(settings=ctx.settings, node=ctx.node)

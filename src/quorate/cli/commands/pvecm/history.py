@@ -1,0 +1,120 @@
+"""``pvecm history ...``. Options and help come from the API operations."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any, Final
+
+from quorate.api.operations.history.routes import OPERATIONS
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command
+from quorate.cli.framework.operation_commands import OUTPUT, ROOT, call, show
+from quorate.schema import Context, Operation
+
+GROUP: Final = 4
+CONFLICT: Final = 1
+MAX_LISTED_FILES: Final = 5
+_NOTHING: Final = dict.fromkeys(("dropped", "reapply", "dismiss"), "no dropped changes were found")
+
+
+def commands(settings: Settings) -> Iterator[Command]:
+    for operation in OPERATIONS:
+        name = operation.path.rpartition("/")[2].replace("changes", "list")
+        yield Command(
+            name=f"history {name}",
+            group=GROUP,
+            run=partial(_run, settings, operation, name),
+            positionals=tuple(key for key, each in operation.parameters.items() if not each.optional),
+            description=operation.description,
+            parameters={**operation.parameters, "output-format": OUTPUT["output-format"]},
+        )
+    yield Command(
+        name="history peer",
+        group=GROUP,
+        run=partial(_peer, settings),
+        description="Answer another node's request on standard input. Internal.",
+        internal=True,
+    )
+
+
+def _run(settings: Settings, operation: Operation, name: str, params: dict[str, Any]) -> int:
+    from quorate.history.edits import printable
+
+    form = params.pop("output-format", "text")
+    result: Any = call(settings, operation, params)
+    if form != "text":
+        show(operation, result, {"output-format": form})
+    else:
+        for line in _lines(name, result):
+            print(printable(line))
+        if params.get("dry-run"):
+            print("dry run: nothing was changed")
+        for warning in result.get("warnings", ()):
+            print(f"note: {warning}", file=sys.stderr)
+    return CONFLICT if any(each.get("conflicts") for each in result.get("files", ())) else 0
+
+
+def _lines(name: str, result: Mapping[str, Any]) -> Iterator[str]:
+    for change in result.get("changes", [result] if name == "show" else ()):
+        yield from _heading(change)
+        if name == "list":
+            yield from (f"    {_title(each)}" for each in change["files"][:MAX_LISTED_FILES])
+            if (more := len(change["files"]) - MAX_LISTED_FILES) > 0:
+                yield f"    and {more} more"
+    if "task" in result:
+        yield f"    {result['task']}"
+    for each in result.get("files", ()):
+        if name == "dismiss":
+            yield f"dismissed {each['path']}"
+            continue
+        yield f"CONFLICT in {each['path']}" if each.get("conflicts") else _title(each)
+        yield from (f"  ! {text}" for text in (*each.get("conflicts", ()), *each.get("notes", ())))
+        yield from (f"    {line}" for line in each["difference"])
+    if name in _NOTHING and not result["files"]:
+        yield _NOTHING[name]
+
+
+def _heading(change: Mapping[str, Any]) -> Iterator[str]:
+    words = [change.get("user") or ("" if "program" in change else "unknown user")]
+    words += (
+        f"{word} {change[key]}"
+        for key, word in (("address", "from"), ("program", "by"), ("node", "on"))
+        if key in change
+    )
+    when = time.strftime("%F %T", time.localtime(change["time"]))
+    yield f"{change['id']}  {when}  {' '.join(words).strip()}"
+    if "operation" in change:
+        options = "".join(f" {key}={value}" for key, value in change.get("parameters", {}).items())
+        result = change.get("result", "no result yet" if "user" in change else "OK")
+        yield f"    {change['operation']}{options}" + ("" if result == "OK" else f"  [{result}]")
+
+
+def _title(file: Mapping[str, Any]) -> str:
+    return (
+        f"{file['action']} {file['from']} to {file['path']}"
+        if "from" in file
+        else f"{file['action']} {file['path']}"
+    )
+
+
+def _peer(settings: Settings, _params: dict[str, Any]) -> int:
+    from quorate.history.peers import flush
+    from quorate.node.host import Host
+    from quorate.revisions.database import opened
+    from quorate.revisions.gaps import testify
+
+    host, request = Host(settings=settings), json.load(sys.stdin)
+    if "testify" in request:
+        flush(host)
+        with opened(settings.history) as db:
+            db.execute("BEGIN")  # one state for the revisions and the holes
+            print(json.dumps(testify(db, request["testify"])))
+    else:
+        from quorate.api.operations.history.handlers import answer_peer  # slow to import
+
+        print("\n" + json.dumps(answer_peer(Context(settings=settings, user=ROOT, node=host.node), request)))
+    return 0

@@ -1,0 +1,93 @@
+"""Reports lost configuration, and a history that does not work."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from quorate.cfs import audit
+from quorate.doctor.advice import Destructive, manual
+from quorate.doctor.problems import Kind, Trouble
+from quorate.guests.qemu.run.runtime import running_machines
+from quorate.history import losses, peers
+from quorate.history.edits import printable
+from quorate.history.listing import moment
+from quorate.ipc.client import IpcError
+from quorate.node.host import Host
+from quorate.revisions.database import Database, HistoryError, opened
+from quorate.revisions.recorder import DAMAGED_SUFFIX
+
+TIMEOUT: Final = peers.FLUSH_SECONDS + 2 * peers.ASK_SECONDS + 10
+MAX_NAMES: Final = 8
+
+
+def check_history(host: Host) -> list[Trouble]:
+    """Also fills the history's gaps, which decides whether a merge has dropped something. Raises CfsError."""
+    try:
+        audit.request(host.settings, {})
+    except IpcError:  # other checks report a daemon that is down or outdated
+        return []
+    path, troubles, error = host.settings.history, list[Trouble](), peers.flush(host)
+    try:
+        with opened(path) as db:
+            peers.fill_gaps(host, db, from_beginning=False)
+            troubles += [*_dropped(host, db), *_vanished(host, db)]
+    except HistoryError as err:
+        error = error or str(err)
+    if error:
+        aside = manual(
+            "if the file is damaged, start a new one", f"mv {path} /root/ && rm -f {path}-wal {path}-shm"
+        )
+        troubles.append(Trouble(Kind.HISTORY_FAILING, error, (f"df -h {path.parent}", aside)))
+    elif (damaged := Path(f"{path}{DAMAGED_SUFFIX}")).exists():
+        evidence = f"it was damaged and has begun anew; the old one is '{damaged}'"
+        troubles.append(Trouble(Kind.HISTORY_FAILING, evidence, (f"mv {damaged}* /root/",)))
+    return troubles
+
+
+def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
+    if not (found := losses.local_losses(db)):
+        return
+    worst = [text for each in found for text in each.consequences()[:2]]
+    names = [*sorted(worst), *(f"'{printable(each.edit.path)}'" for each in found)]
+    more = f"; and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+    doubt = "" if any(each.is_certain for each in found) else ", possibly"
+    yield Trouble(
+        Kind.CONFIG_DROPPED,
+        f"on {host.node}{doubt}: {'; '.join(names[:MAX_NAMES])}{more}",
+        ("pvecm history dropped", manual("to repeat these changes", "pvecm history reapply")),
+        destructive=(Destructive("pvecm history dismiss", "none of them is needed", "the dropped changes"),),
+    )
+
+
+def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
+    running = dict(running_machines(host.settings))
+    strays = running.keys() - host.cfs.guests_fresh().keys()
+    for vmid, row in sorted(losses.vanished(host, db).items()):
+        if row["path"].split("/")[1] != host.node:
+            continue
+        path, still = shlex.quote(row["path"]), "; its VM is still running" if vmid in strays else ""
+        strays.discard(vmid)
+        yield Trouble(
+            Kind.GUEST_VANISHED,
+            f"{vmid}.conf was deleted at {moment(row['time'])} by change {row['change']}{still}",
+            (
+                f"pvecm history restore {path}",
+                manual("if that was intended", f"pvecm history dismiss --path {path}"),
+            ),
+            f"guest/{vmid}",
+        )
+    for vmid in sorted(strays):
+        yield Trouble(
+            Kind.GUEST_VANISHED,
+            f"VM {vmid} runs on {host.node} without a config",
+            (f"pvecm history --guest {vmid}", "pvecm history dropped"),
+            f"guest/{vmid}",
+            destructive=(
+                Destructive(
+                    f"kill {running[vmid]}", "its config is not to come back", "what it has not saved"
+                ),
+            ),
+        )

@@ -1,0 +1,1 @@
+"""What ``pvecm history`` does: list changes, undo them, and repair a split."""

@@ -1,0 +1,164 @@
+"""Applies an edit to a file that is no guest's config, under that file's lock. Raises QuorateError."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from typing import Final
+
+from quorate.access.store import USERS, note_deletions
+from quorate.access.users import parse_user_config
+from quorate.base.durable import write_file
+from quorate.base.errors import raising
+from quorate.cfs.client import file_lock_id
+from quorate.cfs.ha_store import HA_LOCK
+from quorate.cluster import conffile
+from quorate.config import datacenter
+from quorate.config.availability.ha_files import parse_config
+from quorate.config.lines import decode
+from quorate.config.storage import read_storages
+from quorate.corosync.conf import parse
+from quorate.corosync.config_check import refusal
+from quorate.firewall import files as firewall_files
+from quorate.history.edits import Edit
+from quorate.history.merging import merge
+from quorate.history.outcome import Outcome, changed_again, outcome
+from quorate.node.host import Host
+from quorate.node.locks import config_change_lock
+from quorate.revisions.database import HistoryError
+
+CREDENTIALS: Final = ("priv/shadow.cfg", "priv/token.cfg", "priv/tfa.cfg", "priv/authorized_keys")
+_VERSION: Final = re.compile(rb"config_version:\s*\d+")
+_FAULTS: Final[dict[str, Callable[[str], Sequence[object]]]] = {
+    USERS: lambda text: parse_user_config(text)[1],
+    "storage.cfg": lambda text: read_storages(text)[1],
+    "datacenter.cfg": lambda text: datacenter.parse(text)[1],
+    "ha/resources.cfg": lambda text: parse_config(resources=text).problems,
+}
+_KEPT: Final = re.compile(r"priv/storage/.*|priv/ceph.*|.*pve-(root-ca|ssl|www)\..*")
+"""Deleting one could destroy the only key to some data, or lock everybody out."""
+
+
+def apply_to_file(host: Host, edit: Edit, *, dry_run: bool, partly: bool = False) -> Outcome:
+    """``partly``: write the entries without a conflict, even if others have one."""
+    if edit.path.endswith("/"):
+        return _directory(host, edit, dry_run)
+    with nullcontext() if dry_run else _lock(host, edit.path):
+        current = read_file(host, edit.path)
+        if edit.path == conffile.CONF:
+            return _corosync(host, edit, current, dry_run)
+        content, conflicts = merge(edit, current)
+        if content is None and current is not None and _KEPT.fullmatch(edit.path):
+            return outcome(Edit(edit.path, current, current), notes=["a key is never deleted by the history"])
+        result = Edit(edit.path, current, content)
+        faults = _new_faults(edit, result)
+        if faults or (conflicts and not partly):
+            return outcome(edit, [*changed_again(conflicts), *faults])
+        if not dry_run and content != current:
+            _write(host, result)
+    return outcome(
+        result, changed_again(conflicts), [f"gives access: {each}" for each in access_given(result)]
+    )
+
+
+def read_file(host: Host, path: str) -> bytes | None:
+    """Return the stored content, without that of a companion file."""
+    if path.endswith("/"):
+        return b"" if (host.cfs.root / path).is_dir() else None
+    with raising(HistoryError, OSError), suppress(FileNotFoundError):
+        return (host.cfs.root / path).read_bytes()
+    return None
+
+
+def access_given(edit: Edit) -> list[str]:
+    if edit.path == USERS:
+        return sorted(
+            {*_grants(edit.target)} - {*_grants(edit.source)}, key=lambda each: (each[:4] != "user", each)
+        )
+    old, new = ({*(each or b"").splitlines()} for each in (edit.source, edit.target))
+    return [f"earlier credentials in {edit.path}"] if edit.path in CREDENTIALS and new - old else []
+
+
+def _grants(content: bytes | None) -> Iterator[str]:
+    config = parse_user_config(decode(content or b""))[0]
+    for name, user in config.users.items():
+        if user.enable:
+            yield f"user {name}" + (f" (expire={user.expire})" if user.expire else "")
+    yield from (f"token {name}" for name in config.tokens)
+    yield from (f"{user} in group {name}" for name, group in config.groups.items() for user in group.users)
+    yield from (
+        f"{each} in pool {name}" for name, pool in config.pools.items() for each in pool.vms | pool.storage
+    )
+    yield from (f"{each} in role {name}" for name, privileges in config.roles.items() for each in privileges)
+    for path, entry in config.acl.items():
+        for who, roles in (entry.users | entry.groups | entry.tokens).items():
+            yield from (f"{who} as {role} on {path}" for role in roles if role != "NoAccess")
+
+
+def _new_faults(edit: Edit, result: Edit) -> list[str]:
+    """Two valid versions can merge into an invalid one, such as a permission for a deleted user."""
+    if (check := _FAULTS.get(edit.path)) is None:
+        return []
+    after, *before = (check(decode(each or b"")) for each in (result.target, result.source, edit.target))
+    return (
+        [f"the result would be invalid: {each}" for each in after]
+        if len(after) > max(map(len, before))
+        else []
+    )
+
+
+def _write(host: Host, result: Edit) -> None:
+    if result.path == USERS:
+        old, new = (parse_user_config(decode(each or b""))[0].users.keys() for each in result[1:3])
+        note_deletions(host.cfs, old - new)
+    if result.target is None:
+        host.cfs.remove(result.path)
+        return
+    host.cfs.make_directory(result.path.rpartition("/")[0])
+    with raising(HistoryError, OSError):
+        write_file(host.cfs.root / result.path, result.target, mode=0o600, durable=False, set_mode=False)
+
+
+def _directory(host: Host, edit: Edit, dry_run: bool) -> Outcome:
+    """A directory is never removed: it may have machine state, or be expected by a daemon."""
+    current = read_file(host, edit.path)
+    if edit.target is not None and not dry_run:
+        host.cfs.make_directory(edit.path)
+    return outcome(Edit(edit.path, current, current if edit.target is None else b""))
+
+
+def _corosync(host: Host, edit: Edit, current: bytes | None, dry_run: bool) -> Outcome:
+    if (
+        edit.source is None
+        or edit.target is None
+        or current is None
+        or not (version := _VERSION.search(current))
+    ):
+        return outcome(edit, ["creating or deleting it creates or dissolves the cluster: use pvecm"])
+    content, conflicts = merge(
+        Edit(edit.path, _VERSION.sub(version[0], edit.source), _VERSION.sub(version[0], edit.target)), current
+    )
+    assert content is not None
+    conflicts = changed_again(conflicts)
+    names = [sorted(re.findall(rb"\b(?:cluster_)?name:\s*(\S+)", each)) for each in (current, content)]
+    if names[0] != names[1]:
+        conflicts.append(
+            "it would add, remove or rename a node or the cluster: use the pvecm command for that"
+        )
+    elif reason := refusal(content, host.run):
+        conflicts.append(f"Corosync would refuse it: {reason}")
+    if not (conflicts or dry_run) and content != current:
+        conffile.activate(host, parse(content))
+    return outcome(
+        Edit(edit.path, current, content), conflicts, ["it is rolled back if the nodes cannot confirm it"]
+    )
+
+
+def _lock(host: Host, path: str) -> AbstractContextManager[object]:
+    if path == conffile.CONF:
+        return config_change_lock(host)
+    if path.endswith(".fw") and "/" in path:
+        return firewall_files.lock(host.cfs, path)
+    path = path.removesuffix(".quorate").replace("priv/notifications", "notifications")
+    return host.cfs.lock(HA_LOCK if path.startswith(("ha/", "priv/ha-")) else file_lock_id(path))

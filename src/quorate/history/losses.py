@@ -1,0 +1,144 @@
+"""Changes that a merge has dropped, and guests whose configs were deleted. Raises HistoryError, CfsError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from quorate.access.store import USERS
+from quorate.access.user_file import change_text
+from quorate.access.users import parse_user_config
+from quorate.config.guest import GuestFile
+from quorate.config.lines import decode, encode
+from quorate.guests.core.lifecycle import INTERRUPTED
+from quorate.history import peers
+from quorate.history.edits import Edit, printable, subject_of
+from quorate.history.files import access_given
+from quorate.history.outcome import Outcome, outcome
+from quorate.history.undo import Applier, from_json, to_json
+from quorate.node.host import Host
+from quorate.revisions.database import Database, HistoryError, Row, contents, opened
+from quorate.revisions.gaps import dropped_revisions
+from quorate.revisions.paths import guest_config, guest_of
+from quorate.revisions.verdicts import DROPPED
+
+SETTLED_PER_NOTICE: Final = 50
+
+
+class Loss(NamedTuple):
+    """``edit`` leads from the last common content to the dropped one."""
+
+    edit: Edit
+    keys: tuple[tuple[str, int], ...]
+    """The paths and versions by which it is settled."""
+    is_certain: bool
+
+    def consequences(self) -> list[str]:
+        path, source, target, _ = self.edit
+        if config := guest_config(path):
+            texts = {"created": "has vanished", "deleted": "is back", "moved": "is back on its former node"}
+            return [f"guest {config[2]} {texts[self.edit.action]}"] if self.edit.action in texts else []
+        return [f"access is back: {printable(each)}" for each in access_given(Edit(path, target, source))]
+
+    def to_json(self) -> list[Any]:
+        return [to_json(self.edit), self.keys, self.is_certain]
+
+
+def local_losses(db: Database) -> list[Loss]:
+    found: dict[tuple[int, int | str], Loss] = {}
+    for row in sorted(dropped_revisions(db), key=lambda row: (row["gap"], row["old"] is not None)):
+        if row["path"].endswith("/"):
+            continue
+        base = db.execute(
+            "SELECT * FROM revisions WHERE id = ? AND content IS NOT NULL", (row["base"],)
+        ).fetchone()
+        edit = Edit(row["path"], contents(base)[0] if base else None, contents(row)[0])
+        keys: tuple[tuple[str, int], ...] = ((row["path"], row["previous"]),)
+        if left := found.get(subject := (row["gap"], subject_of(row["path"]))):
+            edit, keys = edit._replace(source=left.edit.source, moved_from=left.edit.path), keys + left.keys
+        found[subject] = Loss(edit, keys, row["verdict"] == DROPPED)
+    return [*found.values()]
+
+
+def all_losses(host: Host, db: Database) -> tuple[list[Loss], list[str]]:
+    """Return those of all nodes, and warnings about the nodes that could not be asked."""
+    online, absent = peers.witnesses(host)
+    losses, warnings = local_losses(db), [f"node '{node}' is offline and may have more" for node in absent]
+    for node in online:
+        try:
+            for edit, keys, is_certain in peers.ask(host, node, {"losses": True}, 4 * peers.ASK_SECONDS):
+                losses.append(Loss(from_json(edit), tuple(map(tuple, keys)), is_certain))
+        except HistoryError as err:
+            warnings.append(str(err))
+    return [*{each.keys: each for each in reversed(losses)}.values()][::-1], warnings
+
+
+def reapply(host: Host, db: Database, losses: Sequence[Loss], *, dry_run: bool) -> list[Outcome]:
+    """Repeat what has no conflict. The rest stays listed."""
+    applier, guests = Applier(host, db, "", None), host.cfs.guests_fresh()
+    created = [
+        each.edit for each in losses if each.edit.source is None and subject_of(each.edit.path) in guests
+    ]
+    results = dict(zip(created, applier.each(created, dry_run=True), strict=True))
+    contested = {guest_of(edit.path) for edit, result in results.items() if result["conflicts"]}
+    edits = {}
+    for edit in (each.edit for each in losses if each.edit not in results):
+        if (vmid := guest_of(edit.path)) in contested:
+            results[edit] = outcome(edit, [f"the ID {vmid} is now another guest's"])
+        else:
+            edits[edit] = _without_grants(edit, {*map(str, contested)})
+    results.update(zip(edits, applier.each([*edits.values()], dry_run=dry_run), strict=True))
+    if not dry_run:
+        settle(host, (key for each in losses if not results[each.edit]["conflicts"] for key in each.keys))
+    return [results[each.edit] for each in losses]
+
+
+def settle(host: Host, keys: Iterable[tuple[str, int]]) -> None:
+    every = [*keys]
+    for first in range(0, len(every), SETTLED_PER_NOTICE):
+        peers.announce(host, {"settle": every[first : first + SETTLED_PER_NOTICE]})
+
+
+def vanished(host: Host, db: Database) -> dict[int, Row]:
+    """Return the revision that deleted each config without destroying its guest."""
+    guests, members, found = host.cfs.guests_fresh(), {host.node, *host.cfs.members().nodes}, {}
+    deleted = db.execute("SELECT path FROM heads WHERE path GLOB 'nodes/*.conf' AND typeof(content) = 'null'")
+    for vmid in {guest_of(path) for (path,) in deleted} - {None, *guests}:
+        row = db.execute(
+            "SELECT *, (SELECT operation FROM changes c WHERE c.id = change) AS operation,"
+            " (SELECT 1 FROM settled s WHERE s.path = r.path AND s.version = r.version) AS is_settled"
+            " FROM revisions r WHERE vmid = ? AND gap = 0 AND path LIKE 'nodes/%'"
+            " ORDER BY time DESC, version DESC, new IS NULL LIMIT 1",
+            (vmid,),
+        ).fetchone()
+        if row is None or row["new"] is not None or row["operation"] or row["is_settled"]:
+            continue
+        values = GuestFile(decode(contents(row)[0] or b"")).current.values
+        if row["path"].split("/")[1] in members and values and values.get("lock") not in INTERRUPTED:
+            found[row["vmid"]] = row
+    return found
+
+
+def missing_guests(host: Host) -> set[int]:
+    """Return the guests whose configs this node's history can bring back. Their data must be left alone."""
+    with suppress(HistoryError), opened(host.settings.history) as db:
+        query = "SELECT vmid FROM revisions WHERE verdict = 'open' AND vmid IS NOT NULL"
+        rows = [*dropped_revisions(db), *db.execute(query)]
+        return {
+            *vanished(host, db),
+            *(row["vmid"] for row in rows if row["vmid"]),
+        } - host.cfs.guests_fresh().keys()
+    return set()
+
+
+def _without_grants(edit: Edit, vmids: set[str]) -> Edit:
+    """The users of a dropped guest must not get the guest that has its ID now."""
+    if edit.path != USERS or edit.target is None or not vmids:
+        return edit
+    config = parse_user_config(text := decode(edit.target, errors="surrogateescape"))[0]
+    for pool in config.pools.values():
+        pool.vms -= vmids
+    for vmid in vmids:
+        config.acl.pop(f"/vms/{vmid}", None)
+    return edit._replace(target=encode(change_text(text, config)))

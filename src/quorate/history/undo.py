@@ -1,0 +1,162 @@
+"""Reverts a change or restores a path, as a new change. Raises HistoryError, CfsError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from quorate.base.errors import QuorateError
+from quorate.cfs import audit
+from quorate.config.backup.status import origin_path
+from quorate.history import peers
+from quorate.history.edits import Edit, subject_of
+from quorate.history.files import apply_to_file, read_file
+from quorate.history.guest_configs import Update, apply_to_guest, owner_of
+from quorate.history.listing import Change, birth, moment, revisions_below
+from quorate.history.outcome import Outcome, outcome
+from quorate.node.host import Host
+from quorate.revisions.database import Database, HistoryError, Row, contents
+from quorate.revisions.paths import guest_config, guest_of, is_identity
+
+GUEST_SECONDS: Final = 60.0
+
+
+class Applier:
+    """``update``: see `apply_to_guest`. It acts as ``user``, and so do the other nodes."""
+
+    def __init__(self, host: Host, db: Database, user: str, update: Update | None) -> None:
+        self._host, self._db, self._user, self._update = host, db, user, update
+
+    def all_or_none(self, edits: Sequence[Edit], *, dry_run: bool) -> tuple[bool, list[Outcome]]:
+        """Return whether it went beyond the check, and the outcomes."""
+        planned = self.each(edits, dry_run=True)
+        if dry_run or any(each["conflicts"] for each in planned):
+            return False, planned
+        return True, self.each(edits, dry_run=False)
+
+    def each(self, edits: Sequence[Edit], *, dry_run: bool) -> list[Outcome]:
+        """Guests come last, since their storages may be among the files."""
+        host, results, by_node = self._host, dict[Edit, Outcome](), dict[str, list[Edit]]()
+        if not dry_run:
+            host.cfs.require_quorate()
+        for edit in edits:
+            if guest_config(edit.path):
+                by_node.setdefault(owner_of(host, edit), []).append(edit)
+                continue
+            try:
+                results[edit] = apply_to_file(host, edit, dry_run=dry_run, partly=self._update is None)
+            except QuorateError as err:
+                results[edit] = outcome(edit, [str(err)])
+        for node, configs in by_node.items():
+            results.update(zip(configs, self._on_node(node, configs, dry_run), strict=True))
+            for edit in configs:
+                if not dry_run and results[edit]["action"] == "created" and not results[edit]["conflicts"]:
+                    self._restore_identity(edit)
+        return [results[edit] for edit in edits]
+
+    def _on_node(self, node: str, edits: list[Edit], dry_run: bool) -> list[Outcome]:
+        if node in peers.witnesses(self._host)[0]:
+            request = {
+                "edits": [*map(to_json, edits)],
+                "user": self._user if self._update else None,
+                "dry_run": dry_run,
+                "change": record.change if (record := audit.CURRENT.get()) else "",
+            }
+            try:
+                return list(peers.ask(self._host, node, request, GUEST_SECONDS * len(edits)))
+            except HistoryError as err:
+                # Its host key may be among the deleted files. The real run has restored that by now.
+                if not dry_run or self._host.cfs.exists(f"nodes/{node}/ssh_known_hosts"):
+                    return [outcome(edit, [str(err)]) for edit in edits]
+        return [apply_to_guest(self._host, edit, self._update, dry_run=dry_run) for edit in edits]
+
+    def _restore_identity(self, edit: Edit) -> None:
+        path = origin_path(guest_of(edit.path) or 0)
+        query = "SELECT * FROM revisions WHERE path = ? ORDER BY time DESC, version DESC"
+        if not self._host.cfs.exists(path) and (last := self._db.execute(query, (path,)).fetchone()):
+            old, new = contents(last)
+            self._host.cfs.make_directory(path.partition("/")[0])
+            self._host.cfs.write(path, new or old or b"")
+
+
+def reverting(db: Database, change: Change) -> list[Edit]:
+    if not change.files:
+        raise HistoryError(f"change '{change.id}' has not changed the configuration")
+    edits = []
+    for span in change.files:
+        _require_same_guest(db, span.first)
+        edit = span.edit()
+        edits.append(
+            Edit(edit.moved_from or edit.path, edit.target, edit.source, edit.moved_from and edit.path)
+        )
+    return edits
+
+
+def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Edit]:
+    """Without a time: a file's previous content, or what a directory's last deletion has removed."""
+    rows = [row for row in revisions_below(db, path) if not is_identity(row["path"])]
+    if not rows:
+        raise HistoryError(f"the history has no revision of '{path}'")
+    if at is not None:
+        _require_known(db, at)
+        rows = [row for row in rows if row["time"] > at]
+    elif rows[-1]["path"] == path:
+        rows = [row for row in rows if row["change"] == rows[-1]["change"]]
+        rows = rows if rows[0]["old"] is not None else rows[-1:]
+    else:
+        last = next((row["change"] for row in reversed(rows) if row["new"] is None), None)
+        rows = [row for row in rows if row["change"] == last and read_file(host, row["path"]) is None]
+    first: dict[int | str, Row] = {}
+    for row in sorted(
+        rows, key=lambda row: (row["time"], row["old"] is None and bool(guest_config(row["path"])))
+    ):
+        first.setdefault(subject_of(row["path"]), row)
+    edits = []
+    for row in (each for each in first.values() if each["old"] is not None):
+        revision = db.execute("SELECT * FROM revisions WHERE id = ?", (row["id"],)).fetchone()
+        if at is not None:
+            _require_unpruned(db, revision)
+        _require_same_guest(db, revision)
+        edits.append(Edit(row["path"], read_file(host, row["path"]), contents(revision)[0]))
+    if not edits:
+        raise HistoryError(f"'{path}' has no earlier content to restore; see 'pvecm history --path {path}'")
+    return edits
+
+
+def to_json(edit: Edit) -> dict[str, Any]:
+    return {
+        key: each.decode("latin-1") if isinstance(each, bytes) else each
+        for key, each in edit._asdict().items()
+    }
+
+
+def from_json(values: Mapping[str, Any]) -> Edit:
+    source, target = (
+        None if values[key] is None else values[key].encode("latin-1") for key in ("source", "target")
+    )
+    return Edit(values["path"], source, target, values["moved_from"])
+
+
+def _require_same_guest(db: Database, revision: Row) -> None:
+    vmid = revision["vmid"]
+    if vmid is not None and (born := birth(db, vmid)) and born["version"] > revision["version"]:
+        raise HistoryError(
+            f"that content of '{revision['path']}' is a former guest's: the ID {vmid} was given to a new one"
+            f" at {moment(born['time'])}"
+        )
+
+
+def _require_known(db: Database, at: float) -> None:
+    query = "SELECT min(time) FROM (SELECT min(time) AS time FROM revisions UNION SELECT min(time) FROM gaps)"
+    if at < (beginning := db.execute(query).fetchone()[0]) - 1:
+        raise HistoryError(
+            f"the history begins at {moment(beginning)}: use pmxcfs-backup for an earlier state"
+        )
+
+
+def _require_unpruned(db: Database, revision: Row) -> None:
+    path = revision["path"]
+    pruned = db.execute("SELECT coalesce(max(pruned), 0) FROM heads WHERE path = ?", (path,)).fetchone()[0]
+    query = "SELECT 1 FROM revisions WHERE path = ? AND version > ? AND version < ?"
+    if pruned and not db.execute(query, (path, pruned, revision["version"])).fetchone():
+        raise HistoryError(f"the revisions of '{path}' from that time were removed: use pmxcfs-backup")

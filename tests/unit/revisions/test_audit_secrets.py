@@ -1,0 +1,77 @@
+"""A marked value goes to every secret parameter of the API, and appears in no record or difference."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from quorate.api.dispatch.calls import run_operation
+from quorate.api.operations.all import all_operations
+from quorate.base.settings import Settings
+from quorate.cfs import audit
+from quorate.history.edits import Edit, difference
+from quorate.schema import ApiError, Array, Context, String
+from quorate.schema.permissions import WORLD
+
+MARK = "m4rked-v4lue"
+DESCRIBED_AS_SECRET = re.compile(r"(?i)password|secret|private key|credential|keyring|ticket")
+"""Independent of the product's rule, which goes by names."""
+NO_SECRETS = {"ciuser"}
+"""Their descriptions only mention one."""
+OTHER_SECRETS = {"token", "totp", "value", "keys", "key", "data", "env", "header", "input-data", "client-key"}
+
+
+def test_every_change_is_recorded_without_its_secrets(monkeypatch):
+    sent, leaks, tried = [], set(), 0
+    monkeypatch.setattr(audit, "request", lambda _, values: sent.append(values))
+    ctx = Context(settings=Settings(), user="ann@pve", node="n1")
+
+    def echo(_, **values):
+        raise ApiError(500, f"invalid: {values}")
+
+    for operation in all_operations():
+        if (
+            operation.method == "GET"
+            or operation.permission is WORLD
+            or operation.path.endswith(audit._QUERIES)
+        ):
+            continue
+        secrets = {
+            name
+            for name, each in operation.parameters.items()
+            if isinstance(each, String | Array) and not getattr(each, "enum", None)
+            if name in OTHER_SECRETS or DESCRIBED_AS_SECRET.search(each.description)
+        }
+        for name in {*secrets, "mistyped"} - NO_SECRETS:
+            sent.clear()
+            declared = {key: String(optional=True) for key in secrets}
+            with pytest.raises(ApiError):
+                run_operation(replace(operation, handler=echo, parameters=declared), ctx, {name: MARK})
+            audit.record_refusal(operation, ctx, {name: MARK}, "no")
+            assert (sent[0]["change"]["user"], sent[1]["change"]["result"][:7]) == ("ann@pve", "failed:")
+            tried += name in secrets
+            if MARK in str(sent):
+                leaks.add(name)
+    assert not leaks
+    assert tried > 40
+
+
+@pytest.mark.parametrize(
+    ("path", "line"),
+    [
+        ("priv/anything", "{}"),
+        ("nodes/n1/pveproxy-ssl.key", "{}"),
+        ("nodes/n1/qemu-server/100.conf", "cipassword: {}"),
+        ("nodes/n1/lxc/100.conf", "lxc.environment.runtime: DB={}"),
+        ("domains.cfg", "\tclient-key {}"),
+        ("user.cfg", "user:a@pve:1:0:::::{}:"),
+        ("datacenter.cfg", "http_proxy: http://a:{}@proxy"),
+        ("ha/fence.cfg", 'device a fence_x password="a {}"'),
+        ("notifications.cfg", "\turl https://chat.example/{}"),
+        ("copy.txt", "-----BEGIN PRIVATE KEY-----\n{}"),
+    ],
+)
+def test_difference_masks(path, line):
+    lines = difference(Edit(path, None, line.format(MARK).encode()))
+    assert lines
+    assert MARK not in str(lines)

@@ -1,0 +1,100 @@
+"""An edit keeps later, unrelated changes, and never touches what is on a guest's disks."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.access.users import parse_user_config
+from quorate.cfs.client import Guest
+from quorate.history.edits import Edit, difference
+from quorate.history.files import access_given
+from quorate.history.guest_configs import apply_to_guest
+from quorate.history.merging import merge
+
+VM = "nodes/n1/qemu-server/100.conf"
+DISK = "scsi0: local:100/vm-100-disk-0.raw"
+
+
+def text(lines):
+    return lines.replace("|", "\n").encode() + b"\n"
+
+
+@pytest.mark.parametrize(
+    ("path", "source", "target", "current", "expected"),
+    [
+        (
+            VM,
+            "cores: 1|memory: 1",
+            "cores: 2|memory: 1",
+            "#note|cores: 1|memory: 2",
+            "#note|cores: 2|memory: 2",
+        ),
+        (VM, "cores: 1", "cores: 1||[s]|cores: 1", "cores: 2", "cores: 2||[s]|cores: 1"),
+        (VM, "cores: 1", "cores: 2", "cores: 3", ["cores"]),
+        (
+            "storage.cfg",
+            "dir: a|\tpath /a",
+            "dir: a|\tpath /b",
+            "dir: a|\tpath /a|\tnew 1",
+            "dir: a|\tpath /b|\tnew 1",
+        ),
+        ("storage.cfg", "", "dir: a|\tpath /a", "dir: b|\tpath /b", "dir: b|\tpath /b||dir: a|\tpath /a|"),
+        ("storage.cfg", "dir: a|\tpath /a", "", "dir: a|\tpath /b", ["a"]),
+        ("datacenter.cfg", "a: 1", "a: 1|b: 1", "a: 1|c: 1", "a: 1|c: 1|b: 1"),
+        ("priv/shadow.cfg", "ben:x:", "", "ben:x:|eve:y:", "eve:y:"),
+        ("priv/tfa.cfg", '{"u": {"a": 1}}', '{"u": {}}', '{"u": {"a": 1, "b": 2}}', '{"u": {"b": 2}}'),
+        ("firewall/100.fw", "[RULES]|A|B", "[RULES]|B", "[RULES]|A|B|C", "[RULES]|B|C"),
+        ("firewall/100.fw", "[RULES]|A", "[RULES]|B|A", "[RULES]|C|A", ["line 2"]),
+        ("priv/a.key", "a|b|c", "x|b|c", "a|b|y", ["the whole file"]),
+    ],
+)
+def test_merge(path, source, target, current, expected):
+    result = merge(Edit(path, text(source), text(target)), text(current))
+    assert result == ((text(current), expected) if isinstance(expected, list) else (text(expected), []))
+
+
+def test_users_who_share_a_line_are_merged_separately():
+    def users(*names):
+        listed = ",".join(f"{name}@pve" for name in names)
+        lines = [f"user:{name}@pve:1:0::::::" for name in names]
+        return text("|".join([*lines, f"group:ops:{listed}::", f"acl:1:/:{listed}:Administrator:"]))
+
+    content, conflicts = merge(
+        Edit("user.cfg", users("ann", "ben"), users("ann")), users("ann", "ben", "eve")
+    )
+    assert (parse_user_config(content.decode()), conflicts) == (
+        parse_user_config(users("ann", "eve").decode()),
+        [],
+    )
+    assert "ben@pve as Administrator on /" in access_given(Edit("user.cfg", content, users("ben")))
+
+
+@pytest.mark.parametrize(
+    ("now", "earlier", "expected"),
+    [
+        ("cores: 2|name: a", "cores: 1", {"cores": "1", "delete": "name"}),
+        ("cores: 1|[PENDING]|cores: 2", "cores: 1", {"cores": "1"}),
+        ("cores: 2|unused0: local:100/vm-100-disk-1.raw", "cores: 1", {"cores": "1"}),
+        (f"{DISK},size=2G", f"{DISK},size=1G", "resized"),
+        (DISK, DISK.replace("local", "other"), "outdated"),
+        ("parent: s|[s]|snaptime: 1", "", "snapshot"),
+        ("template: 1", "", "template"),
+        ("cores: 2|lock: backup", "cores: 1", "locked"),
+    ],
+)
+def test_guest_gets_only_harmless_updates(now, earlier, expected):
+    cfs = SimpleNamespace(guests_fresh=lambda: {100: Guest("n1", "qemu")}, read=lambda _: text(now))
+    host, sent = SimpleNamespace(node="n1", cfs=cfs), {}
+    edit = Edit(VM, text(now), text(earlier))
+    result = apply_to_guest(host, edit, lambda _kind, _vmid, values, _: sent.update(values), dry_run=False)
+    if isinstance(expected, str):
+        assert expected in result["conflicts"][0]
+        assert not sent
+    else:
+        assert sent == {**expected, "digest": sent["digest"]}
+
+
+def test_difference_names_the_section_and_escapes_control_characters():
+    old = "dir: a|\tone|\ttwo|\tthree|\tfour"
+    lines = difference(Edit("storage.cfg", text(old), text(f"{old}\x1b[2J")))
+    assert lines == ["@ dir: a", " \ttwo", " \tthree", "-\tfour", "+\tfour\\x1b[2J"]

@@ -1,0 +1,178 @@
+"""From a tree's changes to rows, and the limits of what is kept."""
+
+from contextlib import closing
+from random import Random
+
+import pytest
+
+from quorate.cfs.guest_records.table import RECORDS
+from quorate.history.edits import spans
+from quorate.history.listing import birth
+from quorate.pmxcfs.base.wire import FsMessage, FsOp
+from quorate.pmxcfs.tree.feed import Feed
+from quorate.pmxcfs.tree.tree import Tree
+from quorate.revisions import gaps, retention
+from quorate.revisions.database import HistoryError, connect, contents
+from quorate.revisions.events import OVERLOAD, Author, Notice
+from quorate.revisions.paths import is_recorded
+from quorate.revisions.writer import BURST, Batch, Writer
+
+VM, MOVED = (f"nodes/{node}/qemu-server/100.conf" for node in ("n1", "n2"))
+DAY = 86400
+
+
+class Node:
+    def __init__(self, db):
+        self.db, self.tree, self.now = db, Tree.new(1), 1000
+        for path in ("priv", "nodes", "nodes/n1", "nodes/n2", VM[:-9], MOVED[:-9]):
+            self.apply(FsOp.MKDIR, path)
+        for path in (VM, "corosync.conf"):
+            self.put(path, b"first")
+        self.tree.feed = Feed(self.tree.root, lambda thread: Author(f"by {thread}"))
+        self.store()
+
+    def apply(self, op, path, to="", data=b""):
+        assert self.tree.apply(FsMessage(op, path.encode(), to.encode(), data, 0, True), 1, self.now, 0) >= 0
+
+    def put(self, path, data):
+        self.apply(FsOp.CREATE, f"{path}.tmp.7")
+        self.apply(FsOp.WRITE, f"{path}.tmp.7", data=data)
+        self.apply(FsOp.RENAME, f"{path}.tmp.7", path)
+
+    def store(self, *notices):
+        events = [*self.tree.feed.take(self.tree.root), *(Notice("n1", each) for each in notices)]
+        Writer(self.db).write(Batch(events, self.tree.root.version, 0, self.now, 1, {1: "n1"}))
+        self.now += 1
+
+    def rows(self, path="*"):
+        self.store()
+        return self.db.execute(
+            "SELECT * FROM revisions WHERE path GLOB ? ORDER BY version", (path,)
+        ).fetchall()
+
+
+@pytest.fixture
+def node():
+    with closing(connect(None, create=True)) as db:
+        yield Node(db)
+
+
+def test_replacement_is_one_revision_with_the_content_from_before_the_history(node):
+    node.put(VM, b"second")
+    assert [*map(contents, node.rows())] == [(b"first", b"second")]
+
+
+def test_machine_state_and_equal_content_add_nothing(node):
+    node.put("nodes/n1/lrm_status", b"{}")
+    assert not node.tree.feed.events
+    node.put(VM, b"first")
+    assert not node.rows()
+
+
+def test_only_settings_among_a_guests_records_have_a_history():
+    paths = (row.path.format(vmid=100, node="n1") for row in RECORDS if not row.is_local)
+    assert {*filter(is_recorded, paths)} == {
+        "health-mutes.json",
+        "protection/100.json",
+        "backup-status/100.origin",
+    }
+
+
+def test_neither_a_move_nor_a_restore_is_a_new_guest(node):
+    node.apply(FsOp.RENAME, VM, MOVED)
+    assert [(each.action, each.moved_from) for each in spans(node.rows())] == [("moved", VM)]
+    for content, is_new in ((b"first", False), (b"lock: create\n", True)):
+        node.apply(FsOp.DELETE, MOVED)
+        node.put(MOVED, content)
+        node.store()
+        assert bool(birth(node.db, 100)) == is_new
+
+
+def test_burst_keeps_its_first_and_last_content(node):
+    for number in range(100):
+        node.put(VM, b"%d" % number)
+    rows = node.rows()
+    assert (len(rows), contents(rows[0])[0], contents(rows[-1])[1]) == (BURST, b"first", b"99")
+
+
+def test_overload_becomes_a_gap_with_its_net_effect(node):
+    for number in range(20):
+        node.put("large", bytes([number]) * 2**20)
+    node.apply(FsOp.DELETE, VM)
+    assert len(node.tree.feed.events) < 7
+    assert [*map(contents, node.rows(VM))] == [(b"first", None)]
+    (gap, _) = gaps.open_gaps(node.db)
+    assert gap["cause"] == OVERLOAD
+    gaps.resolve(node.db, gap, [], None, are_all=True)
+    assert not gaps.dropped_revisions(node.db)
+
+
+@pytest.mark.parametrize("had_majority", [True, False])
+def test_without_a_witness_only_a_minoritys_changes_are_possible_losses(node, had_majority):
+    with closing(connect(None, create=True)) as db:
+        winner = Node(db)
+        for content in (b"a", b"b"):
+            winner.put(VM, content)
+    node.put(VM, b"mine")
+    node.tree.feed.shared_version = node.tree.root.version - (not had_majority)
+    node.tree.feed.replaced(node.tree.root, winner.tree.root, False)
+    node.store()
+    gaps.resolve(node.db, gaps.open_gaps(node.db)[0], [], None, are_all=True)
+    assert [row["verdict"] for row in gaps.dropped_revisions(node.db)] == ["possible"] * (not had_majority)
+
+
+@pytest.mark.parametrize("files", [1, 200], ids=["file", "user"])
+def test_busy_source_pushes_out_only_its_own_history(node, files):
+    node.put("quiet", b"x")
+    node.tree.feed.expect(7, VM.encode(), False)
+    node.apply(FsOp.DELETE, VM)
+    for number in range(200):
+        if files > 1:
+            node.tree.feed.expect(7, b"busy%d" % number, False)
+        node.put(f"busy{number % files}", Random(number).randbytes(8000))
+        node.store({"change": {"id": "by 7", "time": 1, "user": "ann@pve"}})
+    assert retention.shrink(node.db, node.now, retention.used_bytes(node.db) * 3 // 4)
+    assert 20 < len(node.rows("busy*")) < 160
+    assert len(node.rows("quiet")) == len(node.rows(VM)) == 1
+
+
+def test_secrets_expire_first(node):
+    for path in ("priv/shadow.cfg", "pve-www.key", VM):
+        node.put(path, b"x")
+    node.store()
+    retention.expire(node.db, 8 * DAY)
+    *secrets, config = node.rows()
+    assert contents(config) == (b"first", b"x")
+    for row in secrets:
+        with pytest.raises(HistoryError, match="expired"):
+            contents(row)
+    retention.expire(node.db, 401 * DAY)
+    assert not node.rows()
+
+
+def test_erase_spares_similar_names(node):
+    for path in (VM, "nodes/n10"):
+        node.put(path, b"x")
+    node.store({"erase": "nodes/n1"})
+    assert [row["path"] for row in node.rows()] == ["nodes/n10"]
+
+
+@pytest.mark.parametrize("key", ["change", "links", "settle"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        1,
+        "x",
+        [[1]],
+        [2**70],
+        {"id": [], "time": 1},
+        {"id": "\ud800", "time": 1},
+        {"id": "a", "time": "x"},
+        None,
+    ],
+)
+def test_malformed_notice_is_ignored(node, key, value):
+    node.put(VM, b"x")
+    node.store({key: value})
+    assert len(node.rows()) == 1
+    assert not node.db.execute("SELECT * FROM changes").fetchall()
