@@ -16,6 +16,7 @@ const HighAvailability = lazy(() => import("../ha/HighAvailability"));
 const Backup = lazy(() => import("../backup/Backup"));
 const Firewall = lazy(() => import("../firewall/Firewall"));
 const Storages = lazy(() => import("../storage/Storages"));
+const History = lazy(() => import("../history/History"));
 const Replication = lazy(() => import("../replication/Replication"));
 const RollingUpdate = lazy(() => import("../updates/RollingUpdate"));
 const Mappings = lazy(() => import("../mappings/Mappings"));
@@ -66,6 +67,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
           rights.on("/", "Sys.Modify") && { group: "Settings", key: "acme", label: "ACME", show: () => <Acme /> },
           { group: "Logs", key: "tasks", label: "Tasks", show: () => <TaskList live={live} /> },
           { group: "Logs", key: "log", label: "Cluster log", show: () => <ClusterLog /> },
+          { group: "Logs", key: "history", label: "History", show: () => <History /> },
         ]}
       />
     </>

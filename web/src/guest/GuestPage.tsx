@@ -27,6 +27,7 @@ const ContainerLog = lazy(() => import("../container/Log"));
 const Backups = lazy(() => import("../backup/GuestBackups"));
 const Firewall = lazy(() => import("../firewall/Firewall"));
 const Permissions = lazy(() => import("../access/Permissions"));
+const History = lazy(() => import("../history/History"));
 const Replication = lazy(() => import("../replication/Replication"));
 const Tasks = lazy(() => import("./Tasks"));
 const Snapshots = lazy(() => import("./Snapshots"));
@@ -53,6 +54,7 @@ export default function GuestPage({ id, live }: { id: string; live: Live }): Rea
     rights.on(path, "VM.Backup") && { key: "backups", label: "Backups", show: () => <Backups guest={guest} /> },
     { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "guest", kind: kindOf(guest), node: guest.node ?? "", vmid: String(guest.vmid) }} /> },
     { key: "tasks", label: "Tasks", show: () => <Tasks guest={guest} /> },
+    { key: "history", label: "History", show: () => <History vmid={guest.vmid} /> },
     (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) && { key: "permissions", label: "Permissions", show: () => <Permissions path={path} pool={guest.pool} /> },
   ];
   return (

@@ -1,0 +1,61 @@
+/* A change's differences. A revert is previewed before it is made. */
+
+import { Alert } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import type { ResultOf } from "../api/operations";
+import { time } from "../logic/format";
+import { Failure } from "../shared/Failure";
+import { FormDialog } from "../shared/FormDialog";
+import "./history.css";
+
+export type Change = ResultOf<"GET", "/cluster/history/show">;
+
+const LINE_CLASSES: Readonly<Record<string, string>> = { "+": "q-line-added", "-": "q-line-removed" };
+
+export function author({ user, program, node }: Change): string {
+  return `${user ?? program ?? "unknown"}${node ? ` on ${node}` : ""}`;
+}
+
+export function ChangeDialog({ id, onReverted, onClose }: { id: string; onReverted: () => void; onClose: () => void }): ReactElement {
+  const { data, failure } = usePolled("/cluster/history/show", { change: id }, 60);
+  const [preview, setPreview] = useState<Change["files"]>();
+  const files = preview ?? data?.files ?? [];
+  const submit = async (): Promise<"stay" | undefined> => {
+    const result = await change("POST", "/cluster/history/revert", { change: id, "dry-run": preview === undefined });
+    if (preview === undefined) {
+      setPreview(result.files);
+      return "stay";
+    }
+    onReverted();
+    return undefined;
+  };
+  return (
+    <FormDialog
+      size="large"
+      title={preview ? `Revert change ${id}?` : `Change ${id}`}
+      description={data && `${time(data.time)}, ${author(data)}${data.address ? `, from ${data.address}` : ""}`}
+      submitLabel={preview ? "Revert" : "Preview revert"}
+      canSubmit={files.length > 0 && files.every(({ conflicts }) => !conflicts?.length)}
+      onSubmit={submit}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          <Failure failure={failure} title="The change could not be read" />
+          {!preview && data?.operation && <code>{[data.operation, ...Object.entries(data.parameters ?? {}).map((pair) => pair.join("="))].join(" ")}</code>}
+          {files.map(({ path, action, conflicts = [], notes = [], difference = [] }) => (
+            <div key={path}>
+              <strong>{action} {path}</strong>
+              {conflicts.map((text) => <Alert key={text} variant="danger" isInline isPlain component="p" title={text} />)}
+              {notes.map((text) => <Alert key={text} variant="warning" isInline isPlain component="p" title={text} />)}
+              {difference.length > 0 && <pre className="q-difference">{difference.map((line, at) => <span key={at} className={LINE_CLASSES[line.charAt(0)]}>{line}</span>)}</pre>}
+            </div>
+          ))}
+        </>
+      )}
+    </FormDialog>
+  );
+}
