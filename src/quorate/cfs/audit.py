@@ -11,9 +11,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from quorate.base.settings import Settings
-from quorate.ipc.client import IpcError
-from quorate.ipc.operations import Op
-from quorate.ipc.shared import shared_client
+from quorate.cfs.client import Cfs, CfsError
 from quorate.revisions.masking import MASK, is_secret_name, mask_value
 from quorate.schema import Boolean, Context, Integer, Operation
 from quorate.schema.permissions import WORLD
@@ -48,9 +46,8 @@ CURRENT: Final[ContextVar[Record | None]] = ContextVar("audit", default=None)
 
 
 def request(settings: Settings, values: Mapping[str, object]) -> dict[str, Any]:
-    """Send a request to the daemon's history, and return its state. Raises IpcError."""
-    body = json.dumps(values).encode()
-    return dict(json.loads(shared_client(settings).use(lambda client: client.call(Op.HISTORY, body))))
+    """Send a request to the daemon's history, and return its state. Raises CfsError."""
+    return Cfs(settings).ask_history(values)
 
 
 @contextmanager
@@ -154,5 +151,5 @@ def _text(text: str) -> str:
 
 
 def _send(settings: Settings, values: Mapping[str, object]) -> None:
-    with suppress(IpcError, ValueError):
+    with suppress(CfsError):
         request(settings, values)

@@ -10,7 +10,7 @@ import errno
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import field
 from functools import lru_cache
@@ -419,6 +419,11 @@ class Cfs:
     def accept_copies(self) -> None:
         """Stop waiting for `awaited_copies`, at the risk of changes that only they have. For root only."""
         self._ask("make the file system writable", lambda daemon: daemon.use(Client.accept_copies))
+
+    def ask_history(self, request: Mapping[str, object]) -> dict[str, Any]:
+        return self._ask(
+            "reach the history", lambda daemon: daemon.use(lambda client: client.history(request))
+        )
 
     def _ask(self, what: str, call: Callable[[SharedClient], T]) -> T:
         try:

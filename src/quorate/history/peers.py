@@ -11,9 +11,9 @@ from quorate.base.errors import QuorateError
 from quorate.base.process.commands import CommandError, run_command
 from quorate.base.waiting import wait_until
 from quorate.cfs import audit
+from quorate.cfs.client import CfsError
 from quorate.cfs.products import HISTORY_FIELD, VERSION_KEY
 from quorate.cluster.remote import Remote, keep_alive
-from quorate.ipc.client import IpcError
 from quorate.node.host import Host
 from quorate.revisions import gaps
 from quorate.revisions.database import Database, HistoryError, opened
@@ -35,8 +35,8 @@ def flush(host: Host, notice: Mapping[str, object] | None = None) -> str:
             return bool(state["finished"] >= wanted)
 
         is_done = wait_until(is_stored, FLUSH_SECONDS, 0.02, host.clock)
-    except IpcError as err:
-        return f"pmxcfs is down, or has not been restarted since the upgrade ({err.strerror})"
+    except CfsError as err:
+        return f"pmxcfs is down, or has not been restarted since the upgrade ({err})"
     return str(
         state["error"] or ("" if is_done else f"it has not stored a change within {FLUSH_SECONDS:g} s")
     )

@@ -163,6 +163,10 @@ class Client:
         """Make the daemon writable without the copies that it is waiting for. For root only."""
         self.call(Op.ACCEPT_COPIES)
 
+    def history(self, request: object) -> dict[str, Any]:
+        """Send JSON values to the daemon's history, and return its state."""
+        return dict(json.loads(self.call(Op.HISTORY, json.dumps(request).encode())))
+
     def call(self, operation: int, body: bytes = b"") -> bytes:
         """Any operation: the payload. Raises IpcError."""
         request = codec.pack_request(operation, body)
@@ -268,6 +272,10 @@ class _Connection:
                 error.errno or errno.EIO,
                 f"cannot connect to the file system daemon ({error.strerror or error}); is pmxcfs running?",
             ) from error
+
+    def history(self, request: object) -> dict[str, Any]:
+        """Send JSON values to the daemon's history, and return its state."""
+        return dict(json.loads(self.call(Op.HISTORY, json.dumps(request).encode())))
 
     def call(self, request: bytes, deadline: float) -> tuple[int, bytes]:
         """(error, payload). Raises IpcUnavailableError; the connection then is of no use any more."""

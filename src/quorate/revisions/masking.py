@@ -9,14 +9,16 @@ MASK: Final = "<hidden>"
 _WORDS: Final = "passw|passphrase|secret|key|token|ticket|otp|challenge|community"
 _FREE_FORM: Final = "body|cmd-opts|code|command|data|env|header|input-data|tfa|url|value|lxc\\.environment.*"
 _PUBLIC: Final = "keyboard|keyctl|tokenid|tokens|password-saved|pre-enrolled-keys"
-_NAME: Final = f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})"
-_INLINE: Final = r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community)"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
-_LOGIN: Final = r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)"
-_LINE: Final = r"([\s#]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S"
+_NAME: Final = re.compile(f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})")
+_INLINE: Final = re.compile(
+    r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community)"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
+)
+_LOGIN: Final = re.compile(r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)")
+_LINE: Final = re.compile(r"([\s#]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S")
 
 
 def is_secret_name(name: str) -> bool:
-    return re.fullmatch(_NAME, name) is not None
+    return _NAME.fullmatch(name) is not None
 
 
 def mask_value(text: str) -> str:
@@ -25,7 +27,7 @@ def mask_value(text: str) -> str:
         return MASK
     if ":" not in text and "=" not in text:
         return text
-    return re.sub(_INLINE, rf"\1{MASK}", re.sub(_LOGIN, rf"\1{MASK}", text))
+    return _INLINE.sub(rf"\1{MASK}", _LOGIN.sub(rf"\1{MASK}", text))
 
 
 def mask_line(line: str) -> str:
@@ -33,6 +35,6 @@ def mask_line(line: str) -> str:
         return ":".join([*fields[:8], MASK, ""]) if fields[8].strip() not in ("", "x") else line
     if re.match(r"token:[^:\s]+![^:\s]+:|acl:", line):  # of user.cfg, which has no token's secret
         return line
-    if (match := re.match(_LINE, line)) and is_secret_name(match[2]):
+    if (match := _LINE.match(line)) and is_secret_name(match[2]):
         return "".join(match.groups()) + MASK
     return mask_value(line)

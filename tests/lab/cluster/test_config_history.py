@@ -58,8 +58,9 @@ def split(lab):
     sh(n2, "systemctl stop corosync")
     alone(
         n1,
-        f"pveum user delete ben@pve; qm create 300 {VM}; qm start 300; qm resume 300; systemctl stop corosync",
+        f"pveum user delete ben@pve; qm create 300 {VM}; qm start 300; qm resume 300",
     )
+    sh(n1, "systemctl stop corosync")
     alone(
         n2,
         "pveum user add eve@pve --password secret-two; for _ in {1..300}; do touch /etc/pve/user.cfg; done",

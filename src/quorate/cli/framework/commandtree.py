@@ -51,6 +51,8 @@ class Command:
     new_names: frozenset[str] = frozenset()
     internal: bool = False
     in_caller: bool = False
+    is_default: bool = False
+    """Its first word alone means it too."""
 
 
 def in_caller(command: Command) -> Command:
@@ -161,6 +163,10 @@ class CommandTree:
     def _match(self, words: list[str]) -> tuple[Command, list[str]]:
         if not words:
             raise UsageError("no command specified", details=[self.short_usage()])
+        if len(words) == 1 or words[1].startswith("-"):
+            for command in self.commands.values():
+                if command.is_default and command.name.split()[0] == words[0]:
+                    return command, words[1:]
         name, rest = self._complete(words)
         if name not in self.commands:
             if rest:

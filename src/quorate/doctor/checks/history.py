@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from quorate.cfs import audit
+from quorate.cfs.client import CfsError
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.qemu.run.runtime import running_machines
 from quorate.history import losses, peers
 from quorate.history.edits import printable
 from quorate.history.listing import moment
-from quorate.ipc.client import IpcError
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError, opened
 from quorate.revisions.recorder import DAMAGED_SUFFIX
@@ -27,7 +27,7 @@ def check_history(host: Host) -> list[Trouble]:
     """Also fills the history's gaps, which decides whether a merge has dropped something. Raises CfsError."""
     try:
         audit.request(host.settings, {})
-    except IpcError:  # other checks report a daemon that is down or outdated
+    except CfsError:  # other checks report a daemon that is down or outdated
         return []
     path, troubles, error = host.settings.history, list[Trouble](), peers.flush(host)
     try:

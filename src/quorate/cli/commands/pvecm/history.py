@@ -30,6 +30,7 @@ def commands(settings: Settings) -> Iterator[Command]:
             run=partial(_run, settings, operation, name),
             positionals=tuple(key for key, each in operation.parameters.items() if not each.optional),
             description=operation.description,
+            is_default=name == "list",
             parameters={**operation.parameters, "output-format": OUTPUT["output-format"]},
         )
     yield Command(

@@ -57,8 +57,6 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
         return complete_from_environment(tree, os.environ, KnownNames(settings))
     if argv and argv[0] == "verifyapi":
         return 0
-    if argv and argv[0] == "history" and (len(argv) == 1 or argv[1].startswith("-")):
-        argv = ["history", "list", *argv[1:]]
     return tree.run(argv, prepare=lambda command: _prepare(command, settings))
 
 
