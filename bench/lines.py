@@ -127,6 +127,8 @@ VM_STARTS, CT_STARTS = (
     )
     for tool in ("qm", "pct")
 )
+HISTORY_SMALL = Line("history, 10,000", "ms", None, scale=1e3)
+HISTORY_LARGE = Line("history, 1,000,000", "ms", Goal(2, Basis.LINE, line=HISTORY_SMALL.name), scale=1e3)
 UPDATE_BY_HAND = Line("update by hand", "s", None)
 UPDATE_NODE = Line("rolling update, node", "s", Goal(1.2, Basis.LINE, line=UPDATE_BY_HAND.name))
 UPDATE_PLAN = Line("plan 5,000 VMs, CPU", "s", Goal(2))
@@ -368,7 +370,7 @@ ONCE = (
     *BOOT_NOW,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT, START_CHECKS, START_CHECK_INTERVAL, *VM_STARTS, *CT_STARTS),
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
-    *(SYNC_SMALL, SYNC_LARGE),
+    *(SYNC_SMALL, SYNC_LARGE, HISTORY_SMALL, HISTORY_LARGE),
     *BACKUPS,
     *RESTIC,
     *(line for group in REPOSITORY.values() for line in group),

@@ -20,6 +20,7 @@ from bench.boot import boot
 from bench.cluster import calm, measured_cluster, used_by_daemons
 from bench.commands import commands
 from bench.compare import compare
+from bench.config_history import config_history
 from bench.firewall import firewall
 from bench.ha import ha
 from bench.health import health
@@ -71,6 +72,7 @@ def run(arguments: argparse.Namespace) -> int:
         "start-checks",
         "upgrade",
         "realms",
+        "config-history",
         "qm",
         "pct",
         "firewall",
@@ -94,6 +96,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("upgrade", lambda: upgrade(next(iter(figures.values())), arguments.rounds, _say))
     if "realms" in parts:
         _try("realms", lambda: realms(next(iter(figures.values())), arguments.rounds, _say))
+    if "config-history" in parts:
+        _try("config-history", lambda: config_history(next(iter(figures.values())), arguments.rounds, _say))
     if "start-checks" in parts:
         _try("start-checks", lambda: start_checks(next(iter(figures.values())), arguments.rounds, _say))
     if "health" in parts:
