@@ -110,10 +110,12 @@ def test_deleted_directory_of_a_live_node_comes_back(lab, allow_warnings):
     found = troubles(n2)
     assert "still running" in found["GUEST_VANISHED"]["evidence"]
     assert "VOLUME_UNUSED" not in found
+    assert "201 (no-config)" in sh(n2, "qm list")
+    assert "201" not in sh(n2, "qm shutdown 201 --skiplock 1 --forceStop 1 --timeout 1 &> /dev/null; qm list")
     follow_advice(lab.nodes, n2, [found["GUEST_VANISHED"]])
     sh(n1, "pvecm history restore /etc/pve/nodes/n2")
     assert sh(n1, state) == before
-    sh(n2, "qm stop 201; qm destroy 201")
+    sh(n2, "qm destroy 201")
     assert "does not exist" in sh(n2, "pvecm history restore qemu-server/201.conf", fails=True)
 
 

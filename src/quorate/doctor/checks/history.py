@@ -11,7 +11,7 @@ from quorate.cfs import audit
 from quorate.cfs.client import CfsError
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.qemu.run.runtime import running_machines
+from quorate.guests.qemu.run.control import without_config
 from quorate.history import losses, peers
 from quorate.history.edits import printable
 from quorate.history.listing import moment
@@ -63,8 +63,7 @@ def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
 
 
 def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
-    running = dict(running_machines(host.settings))
-    strays = running.keys() - host.cfs.guests_fresh().keys()
+    strays = {*without_config(host)}
     for vmid, row in sorted(losses.vanished(host, db).items()):
         if row["path"].split("/")[1] != host.node:
             continue
@@ -87,7 +86,9 @@ def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
             f"guest/{vmid}",
             destructive=(
                 Destructive(
-                    f"kill {running[vmid]}", "its config is not to come back", "what it has not saved"
+                    f"qm shutdown {vmid} --skiplock 1",
+                    "its config is not to come back",
+                    "what it has not saved",
                 ),
             ),
         )

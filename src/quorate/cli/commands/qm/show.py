@@ -24,6 +24,7 @@ from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.host.node_facts import machine_of
 from quorate.guests.qemu.run.command import build, pretty
+from quorate.guests.qemu.run.control import without_config
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.state.saved_state import SavedState
 from quorate.node.host import Host
@@ -80,6 +81,11 @@ def _snapshots(settings: Settings, params: dict[str, Any]) -> int:
 
 def _list(settings: Settings, params: dict[str, Any]) -> int:
     rows: Any = call(settings, _BY_NAME["GET /nodes/{node}/qemu"], {"node": local_node()})
+    strays = without_config(Host(settings=settings))
+    rows += (
+        {"vmid": vmid, "name": "(no-config)", "qmpstatus": "running", "maxmem": 0, "maxdisk": 0}
+        for vmid in strays
+    )
     if rows:
         print(LIST_FORM.format("VMID", "NAME", "STATUS", "MEM(MB)", "BOOTDISK(GB)", "PID"))
     for row in rows:

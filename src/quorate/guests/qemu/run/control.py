@@ -49,7 +49,7 @@ from quorate.guests.qemu.run.run_control import (
     suspend as suspend,
 )
 from quorate.guests.qemu.run.running_guests import active_vms, require_stopped_elsewhere
-from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_machines, running_pid, wait_for_end
 from quorate.guests.qemu.run.start_request import boot_request, resume_request
 from quorate.guests.qemu.run.termination import (
     CLEAN_UP_SECONDS as CLEAN_UP_SECONDS,
@@ -242,12 +242,22 @@ def shut_down(
         pid = running_pid(host.settings, vmid)
         if pid is None:
             return
-        file = read_config(host, vmid)
+        file = GuestFile("") if skiplock and vmid in without_config(host) else read_config(host, vmid)
         if not skiplock:
             check_lock(file)
         hooks.pre_stop(host, vmid, file.current.values)
         _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
         after_exit(host, vmid)
+
+
+def without_config(host: Host) -> dict[int, int]:
+    """Return the process of each VM that runs here although no node has its config. Raises CfsError."""
+    running = dict(running_machines(host.settings))
+    return (
+        {vmid: running[vmid] for vmid in sorted(running.keys() - host.cfs.guests_fresh().keys())}
+        if running
+        else {}
+    )
 
 
 def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:

@@ -50,7 +50,7 @@ def _stop(
     migratedfrom: str | None = None,
     overrule_shutdown: bool = False,
 ) -> str:
-    host = checked_host(ctx, vmid, exists=migratedfrom is None)
+    host = checked_host(ctx, vmid, exists=migratedfrom is None and not (skiplock and _is_stray(ctx, vmid)))
     with refusing():
         if overrule_shutdown:
             is_managed = migratedfrom is None and ha_resource(ctx, vmid) is not None
@@ -62,6 +62,10 @@ def _stop(
         )
 
 
+def _is_stray(ctx: Context, vmid: str) -> bool:
+    return int(vmid) in control.without_config(checked_host(ctx, vmid, exists=False))
+
+
 def _shutdown(
     ctx: Context,
     node: str,
@@ -71,7 +75,7 @@ def _shutdown(
     skiplock: bool = False,
     keepActive: bool = False,  # noqa: N803
 ) -> str:
-    host = checked_host(ctx, vmid)
+    host = checked_host(ctx, vmid, exists=not (skiplock and _is_stray(ctx, vmid)))
     with refusing():
         return str(
             actions.shutdown_task(
