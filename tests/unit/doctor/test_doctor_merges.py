@@ -1,6 +1,7 @@
 """Changes that a merge of the file system has dropped are a finding."""
 
 import os
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -22,7 +23,10 @@ def save(directory, *paths, diverged=True, age=0):
 
 
 def check(directory):
-    settings, clock = SimpleNamespace(backup_dir=directory), SimpleNamespace(now=lambda: NOW)
+    settings, clock = (
+        SimpleNamespace(history=Path("/nonexistent"), backup_dir=directory),
+        SimpleNamespace(now=lambda: NOW),
+    )
     return check_merges(SimpleNamespace(node="n1", settings=settings, clock=clock))
 
 

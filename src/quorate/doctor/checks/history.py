@@ -37,10 +37,8 @@ def check_history(host: Host) -> list[Trouble]:
     except HistoryError as err:
         error = error or str(err)
     if error:
-        aside = manual(
-            "if the file is damaged, start a new one", f"mv {path} /root/ && rm -f {path}-wal {path}-shm"
-        )
-        troubles.append(Trouble(Kind.HISTORY_FAILING, error, (f"df -h {path.parent}", aside)))
+        aside = manual("if the file is damaged, start a new one", f"mv {path}* /root/")
+        troubles.append(Trouble(Kind.HISTORY_FAILING, error, (f"findmnt --df --target {path.parent}", aside)))
     elif (damaged := Path(f"{path}{DAMAGED_SUFFIX}")).exists():
         evidence = f"it was damaged and has begun anew; the old one is '{damaged}'"
         troubles.append(Trouble(Kind.HISTORY_FAILING, evidence, (f"mv {damaged}* /root/",)))
