@@ -193,6 +193,8 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
     "POST /cluster/health/mutes": {"code": "DISK_FULL", "subject": "node/n1", "reason": "x", "until": "1d"},
     "DELETE /cluster/health/mutes": {"code": "DISK_FULL", "subject": "node/n1"},
+    "GET /cluster/history/show": {"change": "0123456789ab"},
+    "POST /cluster/history/revert": {"change": "0123456789ab"},
     "GET /cluster/ha/protect": {"vmids": "100"},
     "POST /cluster/ha/protect": {"vmids": "100"},
     "POST /cluster/ha/unprotect": {"vmids": "100"},
@@ -309,6 +311,12 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/storage/{storage}/file-restore/download": LOGGED_IN,
     "GET /nodes/{node}/vzdump/restore-test/{vmid}": needs("/vms/100", "VM.Audit", "VM.Backup"),
     "GET /nodes/{node}/vzdump/restore-test/{vmid}/screenshot": needs("/vms/100", "VM.Backup"),
+    "GET /cluster/history": LOGGED_IN,
+    "GET /cluster/history/changes": LOGGED_IN,  # the handler: each file and record
+    "GET /cluster/history/show": LOGGED_IN,
+    "POST /cluster/history/revert": LOGGED_IN,  # the handler: a guest's options, else root
+    "GET /cluster/history/dropped": ROOT,
+    **{f"POST /cluster/history/{name}": ROOT for name in ("restore", "reapply", "dismiss", "erase")},
     "GET /cluster/health": LOGGED_IN,  # the handler: each finding's subject
     "GET /cluster/health/mutes": AUDIT,
     "POST /cluster/health/mutes": needs("/", "Sys.Modify"),
