@@ -367,7 +367,7 @@ def test_interrupted_deletion_is_listed_and_can_be_repeated(node, ceph):
 
 
 @pytest.mark.long
-def test_listing_1000_images_takes_two_calls(node, ceph):
+def test_listing_1000_images_takes_two_calls_after_the_identity_check(node, ceph):
     ceph.add_pool("many")
     create = f"""
 import rados, rbd
@@ -383,7 +383,7 @@ with rados.Rados(conffile="{CONFIG}") as cluster, cluster.open_ioctx("many") as 
             sys.addaudithook(lambda event, arguments: event == "subprocess.Popen" and calls.append(arguments))
             print(len(storages.volumes("many")), len(calls))
             """
-        assert use_storages(node, count).stdout.split() == ["1000", "2"]
+        assert use_storages(node, count).stdout.split() == ["1000", "3"]
 
 
 @pytest.fixture(scope="module")
@@ -404,6 +404,12 @@ def test_cephfs_fuse_mount_fulfils_the_contract_and_recovers_from_a_crash(filesy
             ["sh", "-ec", "echo x > /mnt/pve/my-files/template/iso/a.iso; sync /mnt/pve/my-files/*/iso/*"]
         )
         node.systemctl("kill", "--signal=KILL", unit)
+        # Ceph blocks access to what the dead client has written, such as the marker, for its 60 s timeout
+        wait_for(
+            lambda: not node.run(["pvesm", "list", "my-files"], check=False, timeout=300).returncode,
+            timeout=150,
+            what="the new mount",
+        )
         assert listed(node, "my-files") == {"my-files:iso/a.iso": 2}
         node.run(["pvesm", "set", "my-files", "--subdir", "/dump"])
         assert listed(node, "my-files") == {}
