@@ -273,10 +273,6 @@ class _Connection:
                 f"cannot connect to the file system daemon ({error.strerror or error}); is pmxcfs running?",
             ) from error
 
-    def history(self, request: object) -> dict[str, Any]:
-        """Send JSON values to the daemon's history, and return its state."""
-        return dict(json.loads(self.call(Op.HISTORY, json.dumps(request).encode())))
-
     def call(self, request: bytes, deadline: float) -> tuple[int, bytes]:
         """(error, payload). Raises IpcUnavailableError; the connection then is of no use any more."""
         sent = False
