@@ -148,6 +148,30 @@ def test_tenant_sees_and_reverts_only_what_it_may(lab):
     assert "hunter22" not in journal
 
 
+def test_root_restores_by_time_dismisses_and_erases_through_the_api(lab):
+    n1, n2 = lab.nodes
+
+    def api(method, path, options=""):
+        verb = "get" if method == "GET" else "create"
+        return json.loads(sh(n1, f"pvesh {verb} {path} {options} --output-format json"))
+
+    assert {"name": "changes"} in api("GET", "/cluster/history")
+    then = sh(n1, "cd /etc/pve; echo good > motd; date +%s; sleep 2; echo leaked > motd; echo worse > motd")
+    api("POST", "/cluster/history/restore", f"--path motd --at {then.strip()}")
+    assert sh(n1, "cat /etc/pve/motd") == "good\n"
+    assert changes(n2, "--path motd")
+    api("POST", "/cluster/history/erase", "--path motd")
+    assert changes(n1, "--path motd") == changes(n2, "--path motd") == []
+    sh(n1, "qm create 600; rm /etc/pve/qemu-server/600.conf")
+    dismissed = [api("POST", "/cluster/history/dismiss", "--path qemu-server/600.conf") for _ in range(2)]
+    assert [len(each["files"]) for each in dismissed] == [1, 0]
+    assert (
+        api("GET", "/cluster/history/dropped")
+        == api("POST", "/cluster/history/reapply")
+        == {"files": [], "warnings": []}
+    )
+
+
 def test_damaged_history_blocks_nothing_and_begins_anew(lab, allow_warnings):
     allow_warnings(WARNINGS)
     _, n2 = lab.nodes

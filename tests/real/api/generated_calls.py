@@ -286,7 +286,12 @@ _ACME: Final = (
     *(f"{method} /cluster/acme/plugins/{{id}}" for method in ("GET", "PUT", "DELETE")),
     *(f"{method} /nodes/{{node}}/certificates/acme/certificate" for method in ("POST", "PUT", "DELETE")),
 )
+HISTORY: Final = (
+    *(f"GET /cluster/history/{name}" for name in ("changes", "show", "dropped")),
+    *(f"POST /cluster/history/{name}" for name in ("revert", "restore", "reapply", "dismiss", "erase")),
+)
 WITHOUT_SUCCESS: Final = {
+    **dict.fromkeys(HISTORY, "needs a real pmxcfs; test_config_history.py has one"),
     **{
         f"{method} {level}/firewall/trial": "needs an enabled firewall; test_firewall_operations has one"
         for level in ("/cluster", "/nodes/{node}")

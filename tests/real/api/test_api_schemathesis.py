@@ -29,6 +29,7 @@ from quorate.schema import Operation
 from tests.real.api.api_host import PASSWORDS, Reply, Session
 from tests.real.api.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
 from tests.real.api.generated_calls import (
+    HISTORY,
     OUTSIDE,
     PLACES,
     PROBES,
@@ -139,7 +140,7 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
         run.right(name, places, parameters)
     called = {name for name, _, _ in changes}
     for name in _names(all_operations()):
-        if name.startswith("GET ") and name not in called and name not in (*PROBES, *OUTSIDE):
+        if name.startswith("GET ") and name not in called and name not in (*PROBES, *OUTSIDE, *HISTORY):
             run.right(name, {}, QUERIES.get(name, {}))
     for name, form in SELDOM_VALID.items():
         method, template = name.split()
