@@ -197,7 +197,9 @@ def test_two_nodes_tell_each_other_and_merge_their_logs_after_a_cut(tmp_path: Pa
             daemon.run_until(lambda: daemon.online() == {f"node{nodeid}": 1, f"node{other}": 0})
             daemon.log(b"apart %d" % nodeid)
             daemon.run_until(lambda: daemon.machine.synced)
+            (tmp_path / f"apart-{nodeid}").touch()
             if nodeid == 1:
+                daemon.run_until((tmp_path / "apart-2").exists)  # or node 2 may never see the cut
                 set_link("up")
             daemon.run_until(lambda: together() and {"apart 1", "apart 2"} <= set(daemon.logged()))
             daemon.send(daemon.status.set_value(b"kv/done", b"1\0")[1])
