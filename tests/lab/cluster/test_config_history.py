@@ -172,7 +172,7 @@ def test_root_restores_by_time_dismisses_and_erases_through_the_api(lab):
     )
 
 
-def test_damaged_history_blocks_nothing_and_begins_anew(lab, allow_warnings):
+def test_damaged_history_blocks_nothing_and_is_recreated(lab, allow_warnings):
     allow_warnings(WARNINGS)
     _, n2 = lab.nodes
     sh(n2, "pveum pool add early; systemctl stop pve-cluster")
