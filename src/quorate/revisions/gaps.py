@@ -156,8 +156,16 @@ def _judge(db: Database, gap: Row, is_filled: bool) -> Iterator[tuple[str | None
         copied = [_step(each) for each in known if each["previous"] is None]
         shared = (each for each in earlier if verdicts.is_common(_old(each), theirs, copied, gap["common"]))
         base = next(shared, None)
-        is_undone = base is not None and base["old"] == mine.digest
-        yield None if is_undone else verdicts.judge(mine, theirs, evidence), base and base["id"], row["id"]
+        is_proven = evidence.is_complete or (base and verdicts.is_common(_old(base), theirs, copied, -1))
+        if was_alone and not is_proven:
+            # The split may be much later than ``common``, and have undone a change from in between
+            shared_until = max(gap["shared"], gap["common"])
+            last = next((each for each in earlier if each["previous"] <= shared_until), None)
+            base = last if last and last["old"] != mine.digest else base
+        verdict = verdicts.judge(mine, theirs, evidence)
+        if verdict and base and base["old"] == mine.digest:
+            verdict = None if is_proven else OPEN
+        yield verdict, base and base["id"], row["id"]
 
 
 def _has_returned(db: Database, row: Row) -> bool:

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from quorate.cfs.guest_records.table import RECORDS
+from quorate.history import losses
 from quorate.history.edits import spans
 from quorate.history.listing import birth
 from quorate.pmxcfs.base.wire import FsMessage, FsOp
@@ -176,3 +177,27 @@ def test_malformed_notice_is_ignored(node, key, value):
     node.store({key: value})
     assert len(node.rows()) == 1
     assert not node.db.execute("SELECT * FROM changes").fetchall()
+
+
+def lose(node, mine, theirs, shared=()):
+    """Write ``shared`` on both sides, then split, and merge without a witness."""
+    with closing(connect(None, create=True)) as db:
+        winner = Node(db)
+    for path, content in [*shared, *[("busy", b"")] * 9, *theirs]:
+        winner.put(path, content)
+    for path, content in shared:
+        node.put(path, content)
+    node.tree.feed.shared_version = node.tree.root.version
+    for path, content in mine:
+        node.put(path, content)
+    node.store()
+    node.tree.feed.replaced(node.tree.root, winner.tree.root, False)
+    winner.tree.feed, node.tree = node.tree.feed, winner.tree
+    node.store()
+    gaps.resolve(node.db, gaps.open_gaps(node.db)[0], [], None, are_all=False)
+
+
+@pytest.mark.parametrize("mine", [b"first", b"other"])
+def test_without_a_witness_a_loss_starts_at_the_split(node, mine):
+    lose(node, [(VM, mine)], [(VM, b"theirs")], shared=[(VM, b"shared")])
+    assert [each.edit[1:3] for each in losses.local_losses(node.db)] == [(b"shared", mine)]
