@@ -7,11 +7,14 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.cfs.client import Cfs
 from quorate.cfs.guest_records.identity import read_identity
+from quorate.config.backup.status import origin_path
+from quorate.config.maintenance.fields import parse_object
 from quorate.history.edits import Span, difference, printable, spans
 from quorate.revisions.database import Database, HistoryError, Row, below, contents, get_meta
 from quorate.revisions.events import BEGINNING
@@ -76,16 +79,28 @@ def birth(db: Database, vmid: int) -> Row | None:
     return None
 
 
+def is_other_guest(identity: Row) -> bool:
+    """Return whether a revision of a guest's identity replaces it with another guest's."""
+    with suppress(ValueError, KeyError):
+        old, new = (parse_object(each or b"") for each in contents(identity))
+        # Both sides of a split may give an older guest its first identity
+        return bool(old["guest"] != new["guest"] and (old.get("created") or new.get("created")))
+    return False
+
+
 class Reader:
     def __init__(self, db: Database, cfs: Cfs, caller: Rights) -> None:
         self._db, self._cfs, self._caller = db, cfs, caller
         self._is_root = caller.user == ROOT
         self._may = cache(lambda path, privilege: self._is_root or caller.may(path, privilege))
         self._beginning = cache(self._find_beginning)
+        self._ambiguous_until = cache(self._find_ambiguity)
         self.is_cut_short = False
 
     def changes(self, wanted: Filter) -> Iterator[Change]:
         """Yield the newest first."""
+        if wanted.guest is not None and not self._may(f"/vms/{wanted.guest}", "VM.Audit"):
+            return
         seen: set[str] = set()
         for _, name in heapq.merge(*self._candidates(wanted), key=lambda row: -row[0]):
             if name in seen:
@@ -187,6 +202,8 @@ class Reader:
         created, born = self._beginning(vmid)
         if created is None or (revision is not None and revision["gap"]):  # a gap can span two guests
             return False
+        if when <= self._ambiguous_until(vmid):
+            return False
         if born is None or born["time"] < created - 60:
             return when > created
         if revision is not None:
@@ -198,6 +215,23 @@ class Reader:
             return None, None
         identity = read_identity(self._cfs, vmid)
         return identity.created if identity else 0, birth(self._db, vmid)
+
+    def _find_ambiguity(self, vmid: int) -> int:
+        """Return the end of the last split in which each side may have had its own guest with this VMID."""
+        identities = self._db.execute("SELECT * FROM revisions WHERE path = ? AND gap", (origin_path(vmid),))
+        ends: list[int] = [row["time"] for row in identities if is_other_guest(row)]
+        if born := self._beginning(vmid)[1]:
+            rows = self._db.execute(
+                "SELECT time FROM gaps WHERE common < :version"
+                " AND id IN (SELECT gap FROM revisions WHERE vmid = :vmid AND verdict IS NOT NULL)"
+                # A node that was on neither side may have copied both creations
+                " UNION SELECT min(time) FROM gaps WHERE time >= :time AND 1 < (SELECT"
+                " count(new) - count(old) FROM revisions WHERE vmid = :vmid"
+                " AND gap = 0 AND path LIKE 'nodes/%')",
+                dict(born),
+            )
+            ends += (end for (end,) in rows if end)
+        return max(ends, default=0)
 
 
 def revisions_below(db: Database, path: str) -> list[Row]:

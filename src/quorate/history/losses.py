@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from quorate.access.store import USERS
@@ -15,6 +18,7 @@ from quorate.guests.core.lifecycle import INTERRUPTED
 from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
 from quorate.history.files import access_given
+from quorate.history.listing import is_other_guest
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
@@ -24,6 +28,7 @@ from quorate.revisions.paths import guest_config, guest_of
 from quorate.revisions.verdicts import DROPPED
 
 SETTLED_PER_NOTICE: Final = 50
+_NAMING_GUESTS: Final = re.compile(r"(ha/(resources|rules)|jobs|replication)\.cfg.*|vzdump\.cron")
 
 
 class Loss(NamedTuple):
@@ -33,6 +38,8 @@ class Loss(NamedTuple):
     keys: tuple[tuple[str, int], ...]
     """The paths and versions by which it is settled."""
     is_certain: bool
+    contested: Sequence[int] = ()
+    """The VMIDs that meant another guest on each side of its split."""
 
     def consequences(self) -> list[str]:
         path, source, target, _ = self.edit
@@ -42,11 +49,12 @@ class Loss(NamedTuple):
         return [f"access is back: {printable(each)}" for each in access_given(Edit(path, target, source))]
 
     def to_json(self) -> list[Any]:
-        return [to_json(self.edit), self.keys, self.is_certain]
+        return [to_json(self.edit), self.keys, self.is_certain, *self.contested]
 
 
 def local_losses(db: Database) -> list[Loss]:
     found: dict[tuple[int, int | str], Loss] = {}
+    contested = cache(partial(_contested, db))
     for row in sorted(dropped_revisions(db), key=lambda row: (row["gap"], row["old"] is not None)):
         if row["path"].endswith("/"):
             continue
@@ -57,7 +65,7 @@ def local_losses(db: Database) -> list[Loss]:
         keys: tuple[tuple[str, int], ...] = ((row["path"], row["previous"]),)
         if left := found.get(subject := (row["gap"], subject_of(row["path"]))):
             edit, keys = edit._replace(source=left.edit.source, moved_from=left.edit.path), keys + left.keys
-        found[subject] = Loss(edit, keys, row["verdict"] == DROPPED)
+        found[subject] = Loss(edit, keys, row["verdict"] == DROPPED, contested(row["gap"]))
     return [*found.values()]
 
 
@@ -67,25 +75,31 @@ def all_losses(host: Host, db: Database) -> tuple[list[Loss], list[str]]:
     losses, warnings = local_losses(db), [f"node '{node}' is offline and may have more" for node in absent]
     for node in online:
         try:
-            for edit, keys, is_certain in peers.ask(host, node, {"losses": True}, 4 * peers.ASK_SECONDS):
-                losses.append(Loss(from_json(edit), tuple(map(tuple, keys)), is_certain))
+            answer = peers.ask(host, node, {"losses": True}, 4 * peers.ASK_SECONDS)
+            for edit, keys, is_certain, *contested in answer:
+                losses.append(Loss(from_json(edit), tuple(map(tuple, keys)), is_certain, contested))
         except HistoryError as err:
             warnings.append(str(err))
     return [*{each.keys: each for each in reversed(losses)}.values()][::-1], warnings
 
 
-def reapply(host: Host, db: Database, losses: Sequence[Loss], *, dry_run: bool) -> list[Outcome]:
-    """Repeat what has no conflict. The rest stays listed."""
+def reapply(
+    host: Host, db: Database, losses: Sequence[Loss], *, dry_run: bool, others: Sequence[Loss] = ()
+) -> list[Outcome]:
+    """Repeat what has no conflict. The rest stays listed. ``others``: the losses that were not selected."""
     applier, guests = Applier(host, db, "", None), host.cfs.guests_fresh()
     created = [
-        each.edit for each in losses if each.edit.source is None and subject_of(each.edit.path) in guests
+        each.edit
+        for each in (*losses, *others)
+        if each.edit.source is None and subject_of(each.edit.path) in guests
     ]
     results = dict(zip(created, applier.each(created, dry_run=True), strict=True))
-    contested = {guest_of(edit.path) for edit, result in results.items() if result["conflicts"]}
+    taken = {guest_of(edit.path) for edit, result in results.items() if result["conflicts"]}
     edits = {}
-    for edit in (each.edit for each in losses if each.edit not in results):
-        if (vmid := guest_of(edit.path)) in contested:
-            results[edit] = outcome(edit, [f"the ID {vmid} is now another guest's"])
+    for loss in (each for each in losses if each.edit not in results):
+        edit, contested = loss.edit, taken | (guests.keys() & loss.contested)
+        if vmids := sorted(_named_guests(edit) & contested):
+            results[edit] = outcome(edit, [f"the ID {vmid} is now another guest's" for vmid in vmids])
         else:
             edits[edit] = _without_grants(edit, {*map(str, contested)})
     results.update(zip(edits, applier.each([*edits.values()], dry_run=dry_run), strict=True))
@@ -124,12 +138,26 @@ def missing_guests(host: Host) -> set[int]:
     """Return the guests whose configs this node's history can bring back. Their data must be left alone."""
     with suppress(HistoryError), opened(host.settings.history) as db:
         query = "SELECT vmid FROM revisions WHERE verdict = 'open' AND vmid IS NOT NULL"
-        rows = [*dropped_revisions(db), *db.execute(query)]
+        undecided = {vmid for (vmid,) in db.execute(query)} - host.cfs.guests_fresh().keys()
         return {
             *vanished(host, db),
-            *(row["vmid"] for row in rows if row["vmid"]),
-        } - host.cfs.guests_fresh().keys()
+            *undecided,
+            *(row["vmid"] for row in dropped_revisions(db) if row["vmid"]),
+        }
     return set()
+
+
+def _contested(db: Database, gap: int) -> list[int]:
+    rows = db.execute("SELECT * FROM revisions WHERE path GLOB 'backup-status/*.origin' AND gap = ?", (gap,))
+    return [int(re.sub(r"\D", "", row["path"])) for row in rows if is_other_guest(row)]
+
+
+def _named_guests(edit: Edit) -> set[int]:
+    """Return the file's guest, or the numbers that the edit adds to HA's resources or to jobs."""
+    if not _NAMING_GUESTS.fullmatch(edit.path):
+        return {vmid} if (vmid := guest_of(edit.path)) else set()
+    old, new = (Counter(re.findall(rb"\b\d{3,9}\b", each or b"")) for each in (edit.source, edit.target))
+    return {*map(int, new - old)}
 
 
 def _without_grants(edit: Edit, vmids: set[str]) -> Edit:

@@ -1,14 +1,15 @@
 """From a tree's changes to rows, and the limits of what is kept."""
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from quorate.cfs.guest_records.table import RECORDS
 from quorate.history import losses
 from quorate.history.edits import spans
-from quorate.history.listing import birth
+from quorate.history.listing import Filter, Reader, birth
 from quorate.pmxcfs.base.wire import FsMessage, FsOp
 from quorate.pmxcfs.tree.feed import Feed
 from quorate.pmxcfs.tree.tree import Tree
@@ -25,7 +26,7 @@ DAY = 86400
 class Node:
     def __init__(self, db):
         self.db, self.tree, self.now = db, Tree.new(1), 1000
-        for path in ("priv", "nodes", "nodes/n1", "nodes/n2", VM[:-9], MOVED[:-9]):
+        for path in ("priv", "ha", "backup-status", "nodes", "nodes/n1", "nodes/n2", VM[:-9], MOVED[:-9]):
             self.apply(FsOp.MKDIR, path)
         for path in (VM, "corosync.conf"):
             self.put(path, b"first")
@@ -201,3 +202,52 @@ def lose(node, mine, theirs, shared=()):
 def test_without_a_witness_a_loss_starts_at_the_split(node, mine):
     lose(node, [(VM, mine)], [(VM, b"theirs")], shared=[(VM, b"shared")])
     assert [each.edit[1:3] for each in losses.local_losses(node.db)] == [(b"shared", mine)]
+
+
+def new_guest(owner):
+    return [
+        (f"nodes/{owner}/qemu-server/300.conf", f"name: {owner}".encode()),
+        ("backup-status/300.origin", f'{{"version": 1, "guest": "{owner}", "created": 1}}'.encode()),
+    ]
+
+
+def host_with(*vmids):
+    guests = dict.fromkeys(vmids, SimpleNamespace(node="n2", kind="qemu")).copy
+    cfs = SimpleNamespace(
+        guests=guests, guests_fresh=guests, read=lambda _: b"", members=lambda: SimpleNamespace(nodes={})
+    )
+    return SimpleNamespace(node="n1", cfs=cfs, settings=SimpleNamespace(history=None))
+
+
+def seen_by_user(node, vmid):
+    """Return the differences that a user with privileges on one guest can read."""
+    caller = SimpleNamespace(user="ann@pve", may=lambda path, _: path == f"/vms/{vmid}")
+    reader = Reader(node.db, host_with(vmid).cfs, caller)
+    return str([reader.describe(each, with_differences=True) for each in reader.changes(Filter())])
+
+
+def test_tenant_does_not_see_the_other_sides_guest_with_its_id(node):
+    theirs = (path := new_guest("n1")[0][0], b"name: n2")
+    lose(node, new_guest("n1"), [theirs])
+    node.put(path, b"name: later")
+    node.store()
+    assert "name: n1" not in seen_by_user(node, 300)
+    assert "name: later" in seen_by_user(node, 300)
+
+
+def test_volumes_of_a_dropped_guest_are_kept_although_its_id_is_in_use(node, monkeypatch):
+    lose(node, new_guest("n1"), new_guest("n2"))
+    monkeypatch.setattr(losses, "opened", lambda _: nullcontext(node.db))
+    assert losses.missing_guests(host_with(100, 300)) == {300}
+
+
+@pytest.mark.parametrize(
+    "file", [("user.cfg", b"acl:1:/vms/300:cy@pve:PVEVMAdmin:\n"), ("ha/resources.cfg", b"vm: 300\n")]
+)
+def test_settings_of_a_dismissed_guest_do_not_reach_the_one_with_its_id(node, monkeypatch, file):
+    lose(node, [*new_guest("n1"), file], new_guest("n2"))
+    applied = []
+    monkeypatch.setattr(losses.Applier, "each", lambda _, edits, dry_run: applied.extend(edits) or edits)
+    found = [each for each in losses.local_losses(node.db) if each.edit.path == file[0]]
+    assert losses.reapply(host_with(300), node.db, found, dry_run=True)
+    assert "300" not in str(applied)

@@ -80,7 +80,10 @@ def dropped(ctx: Context, path: str = "") -> object:
 
 def reapply(ctx: Context, path: str = "", dry_run: bool = False) -> object:
     with peers.completed(host := _host(ctx)) as (db, warnings):
-        results = losses.reapply(host, db, _losses(ctx, db, path, warnings), dry_run=dry_run)
+        selected, others = list[losses.Loss](), list[losses.Loss]()
+        for loss in _losses(ctx, db, "", warnings):
+            (selected if _is_below(ctx, loss.edit.path, path) else others).append(loss)
+        results = losses.reapply(host, db, selected, dry_run=dry_run, others=others)
     if (record := audit.CURRENT.get()) and any(each["conflicts"] for each in results):
         record.result = "conflicts remain"
     return {"files": results, "warnings": warnings}
