@@ -8,7 +8,8 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final
 
 from quorate.access.store import USERS, note_deletions
-from quorate.access.users import parse_user_config
+from quorate.access.user_file import change_text
+from quorate.access.users import parse_user_config, split_token
 from quorate.base.durable import write_file
 from quorate.base.errors import raising
 from quorate.cfs.client import file_lock_id
@@ -16,7 +17,7 @@ from quorate.cfs.ha_store import HA_LOCK
 from quorate.cluster import conffile
 from quorate.config import datacenter
 from quorate.config.availability.ha_files import parse_config
-from quorate.config.lines import decode
+from quorate.config.lines import decode, encode
 from quorate.config.storage import read_storages
 from quorate.corosync.conf import parse
 from quorate.corosync.config_check import refusal
@@ -51,6 +52,8 @@ def apply_to_file(host: Host, edit: Edit, *, dry_run: bool, partly: bool = False
         content, conflicts = merge(edit, current)
         if content is None and current is not None and _KEPT.fullmatch(edit.path):
             return outcome(Edit(edit.path, current, current), notes=["a key is never deleted by the history"])
+        if partly and edit.path == USERS and current and content:
+            content = _without_deleted_subjects(current, content)
         result = Edit(edit.path, current, content)
         faults = _new_faults(edit, result)
         if faults or (conflicts and not partly):
@@ -94,6 +97,22 @@ def _grants(content: bytes | None) -> Iterator[str]:
     for path, entry in config.acl.items():
         for who, roles in (entry.users | entry.groups | entry.tokens).items():
             yield from (f"{who} as {role} on {path}" for role in roles if role != "NoAccess")
+
+
+def _without_deleted_subjects(current: bytes, merged: bytes) -> bytes:
+    """A deleted user, group or token also loses what the other side of a split has granted to it."""
+    text = decode(merged, errors="surrogateescape")
+    old, new = parse_user_config(decode(current, errors="surrogateescape"))[0], parse_user_config(text)[0]
+    users = old.users.keys() - new.users.keys()
+    new.tokens = {name: token for name, token in new.tokens.items() if split_token(name)[0] not in users}
+    groups, tokens = old.groups.keys() - new.groups.keys(), old.tokens.keys() - new.tokens.keys()
+    for group in new.groups.values():
+        group.users -= users
+    for entry in new.acl.values():
+        for rules, deleted in ((entry.users, users), (entry.groups, groups), (entry.tokens, tokens)):
+            for name in rules.keys() & deleted:
+                del rules[name]
+    return encode(change_text(text, new))
 
 
 def _new_faults(edit: Edit, result: Edit) -> list[str]:

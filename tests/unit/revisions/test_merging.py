@@ -7,7 +7,7 @@ import pytest
 from quorate.access.users import parse_user_config
 from quorate.cfs.client import Guest
 from quorate.history.edits import Edit, difference
-from quorate.history.files import access_given
+from quorate.history.files import access_given, apply_to_file
 from quorate.history.guest_configs import apply_to_guest
 from quorate.history.merging import merge
 
@@ -98,3 +98,14 @@ def test_difference_names_the_section_and_escapes_control_characters():
     old = "dir: a|\tone|\ttwo|\tthree|\tfour"
     lines = difference(Edit("storage.cfg", text(old), text(f"{old}\x1b[2J")))
     assert lines == ["@ dir: a", " \ttwo", " \tthree", "-\tfour", "+\tfour\\x1b[2J"]
+
+
+def test_reapplied_deletion_of_a_user_removes_what_the_other_side_granted(tmp_path):
+    ben = "user:ben@pve:1:0::::::"
+    granted = "token:ben@pve!ci:0:1::|group:g:ben@pve::|acl:1:/:ben@pve,ben@pve!ci:Administrator:"
+    (tmp_path / "user.cfg").write_bytes(text(f"{ben}|{granted}"))
+    host, edit = SimpleNamespace(cfs=SimpleNamespace(root=tmp_path)), Edit("user.cfg", text(ben), b"")
+    assert apply_to_file(host, edit, dry_run=True)["conflicts"]
+    result = apply_to_file(host, edit, dry_run=True, partly=True)
+    assert not result["conflicts"]
+    assert [line[0] for line in result["difference"] if "ben" in line] == ["-"] * 4
