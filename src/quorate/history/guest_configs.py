@@ -43,16 +43,18 @@ def owner_of(host: Host, edit: Edit) -> str:
     return guest.node if (guest := host.cfs.guests_fresh().get(vmid)) else node
 
 
-def apply_to_guest(host: Host, edit: Edit, update: Update | None, *, dry_run: bool) -> Outcome:
+def apply_to_guest(
+    host: Host, edit: Edit, update: Update | None, *, dry_run: bool, is_root: bool = False
+) -> Outcome:
     """Without ``update``, the disks and the process already match the target, as after a split."""
     try:
-        return _apply(host, edit, update, dry_run)
+        return _apply(host, edit, update, dry_run, is_root)
     except QuorateError as err:
         details = (f"{key}: {text.strip()}" for key, text in (getattr(err, "errors", None) or {}).items())
         return outcome(edit, [str(err).strip(), *details])
 
 
-def _apply(host: Host, edit: Edit, update: Update | None, dry_run: bool) -> Outcome:
+def _apply(host: Host, edit: Edit, update: Update | None, dry_run: bool, is_root: bool) -> Outcome:
     _, kind, vmid = _config(edit)
     guest = host.cfs.guests_fresh().get(vmid)
     if guest is None:
@@ -72,9 +74,24 @@ def _apply(host: Host, edit: Edit, update: Update | None, dry_run: bool) -> Outc
     if guest.node != host.node:
         raise HistoryError(f"node '{guest.node}' of guest {vmid} is offline, or runs an older version")
     edit = Edit(path, edit.source, edit.target)
-    return (
-        _overwrite(host, edit, dry_run) if update is None else _update(host, edit, current, update, dry_run)
+    if update is None or (
+        is_root and _is_wiped(current) and _is_wiped(edit.source) and _is_complete(edit.target)
+    ):
+        return _overwrite(host, edit, dry_run)
+    return _update(host, edit, current, update, dry_run)
+
+
+def _is_wiped(content: bytes | None) -> bool:
+    """Return whether nothing of a created guest is left, as after ``>`` instead of ``>>``."""
+    file = _parse(content)
+    return not (
+        _volumes(file) or file.current.values.keys() & {"meta", "smbios1", "parent", "template", "lock"}
     )
+
+
+def _is_complete(content: bytes | None) -> bool:
+    values = _parse(content).current.values
+    return bool(values.keys() & {"meta", "smbios1", "rootfs"}) and values.get("lock") not in INTERRUPTED
 
 
 def _recreate(host: Host, edit: Edit, dry_run: bool) -> Outcome:

@@ -17,6 +17,7 @@ from quorate.history.outcome import Outcome, outcome
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError, Row, contents
 from quorate.revisions.paths import guest_config, guest_of, is_identity
+from quorate.schema.permissions import ROOT
 
 GUEST_SECONDS: Final = 60.0
 
@@ -68,7 +69,10 @@ class Applier:
                 # Its host key may be among the deleted files. The real run has restored that by now.
                 if not dry_run or self._host.cfs.exists(f"nodes/{node}/ssh_known_hosts"):
                     return [outcome(edit, [str(err)]) for edit in edits]
-        return [apply_to_guest(self._host, edit, self._update, dry_run=dry_run) for edit in edits]
+        return [
+            apply_to_guest(self._host, edit, self._update, dry_run=dry_run, is_root=self._user == ROOT)
+            for edit in edits
+        ]
 
     def _restore_identity(self, edit: Edit) -> None:
         path = origin_path(guest_of(edit.path) or 0)

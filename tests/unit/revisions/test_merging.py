@@ -109,3 +109,12 @@ def test_reapplied_deletion_of_a_user_removes_what_the_other_side_granted(tmp_pa
     result = apply_to_file(host, edit, dry_run=True, partly=True)
     assert not result["conflicts"]
     assert [line[0] for line in result["difference"] if "ben" in line] == ["-"] * 4
+
+
+@pytest.mark.parametrize("is_root", [True, False])
+@pytest.mark.parametrize("now", [b"", b"onboot: 1\n"])
+def test_only_root_restores_an_overwritten_config_as_a_whole(now, is_root):
+    cfs = SimpleNamespace(guests_fresh=lambda: {100: Guest("n1", "qemu")}, read=lambda _: now)
+    host, edit = SimpleNamespace(node="n1", cfs=cfs), Edit(VM, now, text("meta: ctime=1|[s]|snaptime: 1"))
+    result = apply_to_guest(host, edit, pytest.fail, dry_run=True, is_root=is_root)
+    assert bool(result["conflicts"]) != is_root

@@ -122,7 +122,9 @@ def answer_peer(ctx: Context, request: Mapping[str, Any]) -> object:
     audit.request(ctx.settings, {"attach": request["change"]})
     update = partial(_update, replace(ctx, user=request["user"])) if request["user"] else None
     return [
-        apply_to_guest(host, undo.from_json(each), update, dry_run=request["dry_run"])
+        apply_to_guest(
+            host, undo.from_json(each), update, dry_run=request["dry_run"], is_root=request["user"] == ROOT
+        )
         for each in request["edits"]
     ]
 
