@@ -101,12 +101,17 @@ def difference(edit: Edit) -> list[str]:
     if "\0" in old + new:
         return ["@ binary content"]
     lines = _lines(*(text.removesuffix("\n").split("\n") if text else [] for text in (old, new)))
-    return [sign + printable(mask_line(line.rstrip("\r"))) for sign, line in lines]
+    return [sign + printable(_masked(edit.path, line.rstrip("\r"))) for sign, line in lines]
 
 
 def printable(text: str) -> str:
     """Users' text must not control the administrator's terminal."""
     return "".join(char if char.isprintable() or char == "\t" else ascii(char)[1:-1] for char in text)
+
+
+def _masked(path: str, line: str) -> str:
+    is_timeout = path == "corosync.conf" and line.lstrip().startswith("token")
+    return line if is_timeout else mask_line(line)
 
 
 def _lines(old: list[str], new: list[str]) -> Iterator[tuple[str, str]]:

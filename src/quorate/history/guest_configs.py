@@ -145,7 +145,10 @@ def _update(host: Host, edit: Edit, current: bytes, update: Update, dry_run: boo
         parameters["delete"] = ",".join(deleted)
     if parameters:
         update(kind, vmid, parameters | {"digest": digest_of(current)}, dry_run)
-    old, new = (encode("".join(f"{key}: {each[key]}\n" for key in sorted(each))) for each in (now, wanted))
+    old, new = (
+        encode("".join(f"{key}: {each[key]}\n" for key in sorted(each.keys() - {"other lines"})))
+        for each in (now, wanted)
+    )
     notes = []
     if not dry_run and PENDING[kind] in _parse(host.cfs.read(edit.path)):
         notes.append(f"some changes are pending until the next start: see '{TOOLS[kind]} pending {vmid}'")

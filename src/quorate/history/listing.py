@@ -44,6 +44,12 @@ _PRIVILEGES: Final = (
     (".*", "/", "Sys.Modify"),
 )
 """By file or operation, what a caller needs besides Sys.Audit on ``/``."""
+_KNOWN_FORMATS: Final = re.compile(
+    r"((user|domains|storage|datacenter|jobs|replication|notifications|status|ha/(resources|rules|groups)"
+    r"|mapping/\w+)\.cfg|(corosync|ceph|virtual-guest/cpu-models)\.conf|vzdump\.cron|firewall/cluster\.fw"
+    r"|nodes/[^/]+/(config|host\.fw)|.*/)(\.quorate)?"
+)
+"""Masking cannot find the secrets in other files, so only root, who can read them anyway, sees those."""
 
 
 class Filter(NamedTuple):
@@ -137,7 +143,7 @@ class Reader:
             values |= {key: record[key] for key in keys}
         values |= {
             "time": int(values["time"]),
-            "files": [_file(each, with_differences) for each in change.files],
+            "files": [_file(each, with_differences, self._is_root) for each in change.files],
         }
         return {key: value for key, value in values.items() if value is not None}
 
@@ -251,11 +257,13 @@ def _is_shown(db: Database, row: Row) -> bool:
     )
 
 
-def _file(span: Span, with_difference: bool) -> dict[str, object]:
+def _file(span: Span, with_difference: bool, is_root: bool) -> dict[str, object]:
     values: dict[str, object] = {"path": printable(span.path), "action": span.action}
     if span.moved_from:
         values["from"] = printable(span.moved_from)
-    if with_difference:
+    if with_difference and not (is_root or guest_of(span.path) or _KNOWN_FORMATS.fullmatch(span.path)):
+        values["difference"] = ["@ the content is private"]
+    elif with_difference:
         has_expired = None in (span.first["content"], span.last["content"])
         values["difference"] = ["@ the content has expired"] if has_expired else difference(span.edit())
     return values

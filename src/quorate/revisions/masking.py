@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 MASK: Final = "<hidden>"
-_WORDS: Final = "passw|passphrase|secret|key|token|ticket|otp|challenge|community"
+_WORDS: Final = "passw|passphrase|[_-](?:pass|pwd?|psk)$|secret|key|token|ticket|otp|challenge|community"
 _FREE_FORM: Final = "body|cmd-opts|code|command|data|env|header|input-data|tfa|url|value|lxc\\.environment.*"
 _PUBLIC: Final = "keyboard|keyctl|tokenid|tokens|password-saved|pre-enrolled-keys"
 _NAME: Final = re.compile(f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})")
@@ -14,6 +14,7 @@ _INLINE: Final = re.compile(
     r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community)"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
 )
 _LOGIN: Final = re.compile(r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)")
+_PREFIXED: Final = re.compile(r"""(?i)(authorization: ?\w+ |\bsecret,\S{0,200}?\bdata=)[^\s'"]+""")
 _LINE: Final = re.compile(r"([\s#]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S")
 
 
@@ -27,7 +28,9 @@ def mask_value(text: str) -> str:
         return MASK
     if ":" not in text and "=" not in text:
         return text
-    return _INLINE.sub(rf"\1{MASK}", _LOGIN.sub(rf"\1{MASK}", text))
+    for pattern in (_LOGIN, _PREFIXED, _INLINE):
+        text = pattern.sub(rf"\1{MASK}", text)
+    return text
 
 
 def mask_line(line: str) -> str:

@@ -19,7 +19,10 @@ _MACHINE_STATE: Final = r"""
 _TEMPORARY: Final = r".*\.tmp\.[0-9]+(?:-[0-9]+)? | (?:.*/)?(?:sed[A-Za-z0-9]{6}|\.[^/]+\.sw[a-px]x?|4913)"
 """Those of our own programs and of Proxmox VE, ``sed -i`` and editors."""
 _LEFT_OUT: Final = re.compile(f"{_MACHINE_STATE}|{_TEMPORARY}", re.VERBOSE | re.DOTALL)
-_SECRET: Final = re.compile(r"(?:nodes/[^/]+/)?priv/.*|.*\.key(?:ring)?\b[^/]*", re.DOTALL)
+_SECRET: Final = re.compile(
+    r"(?:nodes/[^/]+/)?priv/.*|.*(?:\.(?:key|keyring|pw|enc|secret)\b|\b(?:shadow|token|tfa)\.cfg)[^/]*",
+    re.DOTALL,
+)
 _CONFIG: Final = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/([1-9][0-9]{0,9})\.conf")
 _OF_GUEST: Final = re.compile(r"firewall/([0-9]{1,10})\.fw|protection/([0-9]{1,10})\.json")
 

@@ -63,6 +63,11 @@ def test_every_change_is_recorded_without_its_secrets(monkeypatch):
         ("nodes/n1/pveproxy-ssl.key", "{}"),
         ("nodes/n1/qemu-server/100.conf", "cipassword: {}"),
         ("nodes/n1/lxc/100.conf", "lxc.environment.runtime: DB={}"),
+        ("token.cfg.bak", "ann@pve!ci {}"),
+        ("old/storage/pbs.pw", "{}"),
+        ("storage.cfg", "\tchap_pass {}"),
+        ("nodes/n1/qemu-server/100.conf", "args: -object secret,id=s,data={}"),
+        ("hook.sh", "curl -H 'Authorization: Bearer {}'"),
         ("domains.cfg", "\tclient-key {}"),
         ("user.cfg", "user:a@pve:1:0:::::{}:"),
         ("datacenter.cfg", "http_proxy: http://a:{}@proxy"),
@@ -75,3 +80,7 @@ def test_difference_masks(path, line):
     lines = difference(Edit(path, None, line.format(MARK).encode()))
     assert lines
     assert MARK not in str(lines)
+
+
+def test_corosyncs_token_timeout_is_no_secret():
+    assert difference(Edit("corosync.conf", None, b"  token: 3000")) == ["+  token: 3000"]

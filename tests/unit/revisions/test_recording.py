@@ -251,3 +251,14 @@ def test_settings_of_a_dismissed_guest_do_not_reach_the_one_with_its_id(node, mo
     found = [each for each in losses.local_losses(node.db) if each.edit.path == file[0]]
     assert losses.reapply(host_with(300), node.db, found, dry_run=True)
     assert "300" not in str(applied)
+
+
+@pytest.mark.parametrize("user", ["root@pam", "admin@pve"])
+def test_only_root_reads_the_files_of_other_tools(node, user):
+    node.put("netrc", b"hunter2")
+    node.put("datacenter.cfg", b"language: de")
+    node.store()
+    reader = Reader(node.db, None, SimpleNamespace(user=user, may=lambda *_: True))
+    shown = str([reader.describe(each, with_differences=True) for each in reader.changes(Filter())])
+    assert "language: de" in shown
+    assert ("hunter2" in shown) == (user == "root@pam")

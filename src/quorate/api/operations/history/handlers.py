@@ -111,6 +111,7 @@ def erase(ctx: Context, path: str) -> object:
     warnings += (
         f"node '{node}' is offline: repeat this once it is back" for node in peers.witnesses(host)[1]
     )
+    warnings.append("the journal and the backups of /etc/pve keep their copies: replace a leaked secret")
     return {"files": [], "warnings": warnings}
 
 
