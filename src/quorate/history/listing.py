@@ -18,6 +18,7 @@ from quorate.config.maintenance.fields import parse_object
 from quorate.history.edits import Span, difference, printable, spans
 from quorate.revisions.database import Database, HistoryError, Row, below, contents, get_meta
 from quorate.revisions.events import BEGINNING
+from quorate.revisions.gaps import CLOCK_MARGIN
 from quorate.revisions.paths import guest_config, guest_of
 from quorate.schema.permissions import ROOT, Rights
 
@@ -208,7 +209,7 @@ class Reader:
         created, born = self._beginning(vmid)
         if created is None or (revision is not None and revision["gap"]):  # a gap can span two guests
             return False
-        if when <= self._ambiguous_until(vmid):
+        if not self._ambiguous_until(vmid) < when < time.time() + CLOCK_MARGIN:
             return False
         if born is None or born["time"] < created - 60:
             return when > created
@@ -244,7 +245,16 @@ def revisions_below(db: Database, path: str) -> list[Row]:
     """Return the revisions of a file or directory, oldest first, without their contents."""
     place, names = below(path)
     query = f"SELECT id, path, time, change, old, new FROM revisions WHERE {place} AND {_SHOWN}"
-    return db.execute(f"{query} ORDER BY time, version", names).fetchall()
+    return db.execute(f"{query} ORDER BY {true_time(place)}, version", names * 2).fetchall()
+
+
+def true_time(condition: str) -> str:
+    """Return SQL to sort the revisions that match a condition by time; add the version as the second key.
+
+    Those that this node has applied since their last gap rank equal and last: a clock may have been wrong.
+    """
+    last_gap = f"SELECT coalesce(max(id), 0) FROM revisions WHERE {condition} AND (gap OR previous IS NULL)"
+    return f"iif(previous IS NOT NULL AND id > ({last_gap}), 1e12, time)"
 
 
 def moment(seconds: float) -> str:

@@ -18,7 +18,7 @@ from quorate.guests.core.lifecycle import INTERRUPTED
 from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
 from quorate.history.files import access_given
-from quorate.history.listing import is_other_guest
+from quorate.history.listing import is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
@@ -123,8 +123,8 @@ def vanished(host: Host, db: Database) -> dict[int, Row]:
             "SELECT *, (SELECT operation FROM changes c WHERE c.id = change) AS operation,"
             " (SELECT 1 FROM settled s WHERE s.path = r.path AND s.version = r.version) AS is_settled"
             " FROM revisions r WHERE vmid = ? AND gap = 0 AND path LIKE 'nodes/%'"
-            " ORDER BY time DESC, version DESC, new IS NULL LIMIT 1",
-            (vmid,),
+            f" ORDER BY {true_time('vmid = ?')} DESC, version DESC, new IS NULL LIMIT 1",
+            (vmid, vmid),
         ).fetchone()
         if row is None or row["new"] is not None or row["operation"] or row["is_settled"]:
             continue

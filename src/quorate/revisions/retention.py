@@ -9,6 +9,8 @@ from quorate.revisions.paths import is_secret
 
 KEEP_SECONDS: Final = 400 * 86400
 SECRET_SECONDS: Final = 7 * 86400
+MAX_AGING: Final = 2 * 3600
+"""Seconds by which the history can age per hourly expiry, so that a wrong clock does not empty it."""
 MAX_BYTES: Final = 256 << 20
 _ROW_BYTES: Final = 300
 """With its index entries."""
@@ -24,7 +26,10 @@ _SOURCE: Final = "coalesce((SELECT user FROM changes c WHERE c.id = change), '')
 
 def expire(db: Database, now: int) -> None:
     """Remove what is too old. What a merge has dropped stays until it is dealt with."""
-    oldest = now - KEEP_SECONDS
+    last = get_meta(db, "aged") or db.execute("SELECT min(time) FROM gaps").fetchone()[0] or now
+    aged = min(now, last + MAX_AGING)
+    set_meta(db, aged=max(aged, last))
+    oldest = aged - KEEP_SECONDS
     query = "SELECT coalesce(max(version), 0) FROM revisions WHERE time < ?"
     if horizon := db.execute(query, (oldest,)).fetchone()[0]:
         set_meta(db, horizon=max(horizon, get_meta(db, "horizon", 0)))
@@ -80,20 +85,23 @@ def shrink(db: Database, now: int, limit: int = MAX_BYTES) -> bool:
     return used_bytes(db) <= limit
 
 
-def erase(db: Database, path: str, until: int) -> None:
-    """Remove the revisions of a file or directory, and the parameters of the operations that made them."""
+def erase(db: Database, path: str, until: int, *, is_now: bool = False) -> None:
+    """Remove the revisions of a file or directory, and the parameters of the operations that made them.
+
+    ``is_now``: all stored revisions precede the erasure, whatever their writer's clock said.
+    """
     condition, arguments = below(path)
     db.execute(
         "INSERT INTO erased VALUES (?, ?) ON CONFLICT DO UPDATE SET time = max(time, excluded.time)",
         (path, until),
     )
     # A gap that began before the erasure has the content from then
-    condition += " AND (time <= ? OR gap IN (SELECT id FROM gaps WHERE since <= ?))"
+    condition += " AND (? OR time <= ? OR gap IN (SELECT id FROM gaps WHERE since <= ?))"
     db.execute(
         f"UPDATE changes SET parameters = NULL WHERE id IN (SELECT change FROM revisions WHERE {condition})",
-        (*arguments, until, until),
+        (*arguments, is_now, until, until),
     )
-    _remove(db, condition, *arguments, until, until)
+    _remove(db, condition, *arguments, is_now, until, until)
 
 
 def used_bytes(db: Database) -> int:

@@ -201,7 +201,7 @@ class Writer:
         for path, version in values.get("settle", ()):
             insert(self._db, "settled", {"path": str(path), "version": int(version), "time": self._batch.now})
         if "erase" in values:
-            retention.erase(self._db, str(values["erase"]), self._batch.now)
+            retention.erase(self._db, str(values["erase"]), self._batch.now, is_now=True)
 
     def _link(self) -> None:
         for _ in range(len(self._early)):

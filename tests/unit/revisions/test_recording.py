@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.cfs.guest_records.table import RECORDS
-from quorate.history import losses
+from quorate.history import losses, undo
 from quorate.history.edits import spans
 from quorate.history.listing import Filter, Reader, birth
 from quorate.pmxcfs.base.wire import FsMessage, FsOp
@@ -148,7 +148,8 @@ def test_secrets_expire_first(node):
     for row in secrets:
         with pytest.raises(HistoryError, match="expired"):
             contents(row)
-    retention.expire(node.db, 401 * DAY)
+    for hour in range(8 * 24, 401 * 24):
+        retention.expire(node.db, hour * 3600)
     assert not node.rows()
 
 
@@ -262,3 +263,38 @@ def test_only_root_reads_the_files_of_other_tools(node, user):
     shown = str([reader.describe(each, with_differences=True) for each in reader.changes(Filter())])
     assert "language: de" in shown
     assert ("hunter2" in shown) == (user == "root@pam")
+
+
+def test_clock_far_ahead_does_not_expire_the_history(node):
+    node.put(VM, b"x")
+    node.store()
+    for hour in range(7 * 24):
+        retention.expire(node.db, 9000 * DAY + hour * 3600)
+    assert node.rows()
+
+
+@pytest.fixture
+def skewed(node):
+    """A node whose clock was decades ahead for one change."""
+    now, node.now = node.now, 4_000_000_000
+    node.put(VM, b"name: future")
+    node.store()
+    node.now = now
+    return node
+
+
+def test_erase_includes_revisions_from_the_future(skewed):
+    skewed.store({"erase": VM})
+    assert not skewed.rows()
+
+
+def test_revision_from_the_future_does_not_hide_a_later_deletion(skewed, tmp_path):
+    skewed.apply(FsOp.DELETE, VM)
+    skewed.store()
+    (host := host_with()).cfs.root = tmp_path
+    assert [each.target for each in undo.restoring(host, skewed.db, VM, None)] == [b"name: future"]
+    assert [*losses.vanished(host, skewed.db)] == [100]
+
+
+def test_tenant_sees_nothing_from_the_future_since_it_may_be_a_former_guests(skewed):
+    assert "future" not in seen_by_user(skewed, 100)
