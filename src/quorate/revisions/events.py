@@ -14,6 +14,7 @@ class Author(NamedTuple):
     change: str
     program: str = ""
     login_uid: int | None = None
+    began: float = 0.0
 
 
 class FileState(NamedTuple):

@@ -95,7 +95,11 @@ class Recorder:
         for author, links in authored.items():
             change: dict[str, object] = {"id": author.change}
             if author.program:
-                change |= {"time": now, "program": author.program, "user": _login(author.login_uid)}
+                change |= {
+                    "time": author.began or now,
+                    "program": author.program,
+                    "user": _login(author.login_uid),
+                }
             for first in range(0, len(links), LINKS_PER_NOTICE):
                 yield {"change": change, "links": links[first : first + LINKS_PER_NOTICE]}
 

@@ -1,5 +1,7 @@
 """From a tree's changes to rows, and the limits of what is kept."""
 
+import os
+import time
 from contextlib import closing, nullcontext
 from random import Random
 from types import SimpleNamespace
@@ -11,12 +13,14 @@ from quorate.history import losses, undo
 from quorate.history.edits import spans
 from quorate.history.listing import Filter, Reader, birth
 from quorate.pmxcfs.base.wire import FsMessage, FsOp
+from quorate.pmxcfs.daemon.authors import Authors
 from quorate.pmxcfs.tree.feed import Feed
 from quorate.pmxcfs.tree.tree import Tree
 from quorate.revisions import gaps, retention
 from quorate.revisions.database import HistoryError, connect, contents
 from quorate.revisions.events import OVERLOAD, Author, Notice
 from quorate.revisions.paths import is_recorded
+from quorate.revisions.recorder import Recorder
 from quorate.revisions.writer import BURST, Batch, Writer
 
 VM, MOVED = (f"nodes/{node}/qemu-server/100.conf" for node in ("n1", "n2"))
@@ -298,3 +302,9 @@ def test_revision_from_the_future_does_not_hide_a_later_deletion(skewed, tmp_pat
 
 def test_tenant_sees_nothing_from_the_future_since_it_may_be_a_former_guests(skewed):
     assert "future" not in seen_by_user(skewed, 100)
+
+
+def test_edit_is_dated_by_its_first_write_not_by_its_batch():
+    before, author = time.time(), Authors().identify(os.getpid())
+    (notice,) = Recorder(SimpleNamespace(history=None), "n1")._links({author: [(VM, 1, 1)]}, 1000)
+    assert before <= notice["change"]["time"] <= time.time()

@@ -58,7 +58,7 @@ def _inspect(thread: int) -> tuple[float, int, int, Author] | None:
         0.0,
         int(status[2]),
         int(status[3]),
-        Author(os.urandom(6).hex(), program, None if login == _NO_LOGIN else login),
+        Author(os.urandom(6).hex(), program, None if login == _NO_LOGIN else login, time.time()),
     )
 
 
