@@ -30,12 +30,14 @@ def commands(settings: Settings) -> Iterator[Command]:
 
 def _list(settings: Settings, params: dict[str, Any]) -> int:
     host, running, rows = Host(settings=settings), running_containers(settings), []
-    for vmid, guest in sorted(host.cfs.guests_fresh().items()):
+    guests = host.cfs.guests_fresh()
+    for vmid, guest in sorted(guests.items()):
         is_local = (guest.node, guest.kind) == (host.node, "lxc")
         if is_local and (content := host.cfs.read_fresh(path_of(host.node, "lxc", vmid))) is not None:
             conf = current_section(decode(content))
             state = "running" if vmid in running else "stopped"
             rows.append((vmid, state, conf.get("lock", ""), conf.get("hostname", f"CT{vmid}")))
+    rows += ((vmid, "running", "", "(no-config)") for vmid in sorted(running - guests.keys()))
     for row in [("VMID", "Status", "Lock", "Name"), *rows] if rows else []:
         print(LIST_FORMAT.format(*row))
     return 0

@@ -18,6 +18,7 @@ from quorate.schema import (
     Context,
     Integer,
 )
+from quorate.schema.permissions import ROOT
 
 MAX_TIMEOUT: Final = 24 * 3600
 
@@ -52,11 +53,22 @@ def _shutdown(
     timeout: int | None = None,
     forceStop: bool = False,  # noqa: N803 - the parameter's name
 ) -> str:
-    host = checked_host(ctx, vmid)
+    host = checked_host(ctx, vmid, exists=False)
     with refusing():
+        # Root can shut down a container whose config was deleted while it ran.
+        is_stray = (
+            ctx.user == ROOT
+            and int(vmid) not in host.cfs.guests_fresh()
+            and is_running(ctx.settings, int(vmid))
+        )
+        checked_host(ctx, vmid, exists=not is_stray)
         if ha_resource(ctx, vmid) is None:
             control.require_running(host, int(vmid))
-        return str(actions.shutdown_task(host, int(vmid), timeout=timeout, force=forceStop, user=ctx.user))
+        return str(
+            actions.shutdown_task(
+                host, int(vmid), timeout=timeout, force=forceStop, skiplock=is_stray, user=ctx.user
+            )
+        )
 
 
 def _reboot(ctx: Context, node: str, vmid: str, timeout: int | None = None) -> str:
