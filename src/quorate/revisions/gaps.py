@@ -126,6 +126,8 @@ def _copy(db: Database, answer: Mapping[str, Any]) -> None:
     for each in answer["revisions"]:
         content = each["content"] and base64.b64decode(each["content"])
         insert(db, "revisions", {key: each[key] for key in SHARED_COLUMNS} | {"content": content})
+        if each["new"] is None and each["vmid"]:  # vanished guests are found by their heads
+            insert(db, "heads", {"path": each["path"], "version": 0, "writer": 0})
     for each in answer["changes"]:
         put_change(db, each)
     for path, version in answer["pruned"]:

@@ -308,3 +308,15 @@ def test_edit_is_dated_by_its_first_write_not_by_its_batch():
     before, author = time.time(), Authors().identify(os.getpid())
     (notice,) = Recorder(SimpleNamespace(history=None), "n1")._links({author: [(VM, 1, 1)]}, 1000)
     assert before <= notice["change"]["time"] <= time.time()
+
+
+def test_recreated_history_learns_of_a_vanished_guest(node):
+    node.put(VM, b"name: a")
+    node.apply(FsOp.DELETE, VM)
+    node.store()
+    witness, node.tree.feed = node.db, Feed(node.tree.root, None)
+    with closing(connect(None, create=True)) as node.db:
+        node.store()
+        (gap,) = gaps.open_gaps(node.db)
+        gaps.resolve(node.db, gap, ["n2"], lambda _, question: gaps.testify(witness, question), are_all=True)
+        assert [*losses.vanished(host_with(), node.db)] == [100]

@@ -40,7 +40,7 @@ def check_history(host: Host) -> list[Trouble]:
         aside = manual("if the file is damaged, start a new one", f"mv {path}* /root/")
         troubles.append(Trouble(Kind.HISTORY_FAILING, error, (f"findmnt --df --target {path.parent}", aside)))
     elif (damaged := Path(f"{path}{DAMAGED_SUFFIX}")).exists():
-        evidence = f"it was damaged and was recreated; the old one is '{damaged}'"
+        evidence = f"it was damaged and was recreated, without dropped changes; the old one is '{damaged}'"
         troubles.append(Trouble(Kind.HISTORY_FAILING, evidence, (f"mv {damaged}* /root/",)))
     return troubles
 
