@@ -58,17 +58,35 @@ def recording(operation: Operation, ctx: Context, values: Mapping[str, object]) 
     if not _changes(operation) or is_rehearsal or CURRENT.get():
         yield record
         return
-    record.send(_describe(operation, ctx, values, secrets), is_running=True)
+    with _running(record, _describe(operation, ctx, values, secrets)):
+        yield record
+
+
+@contextmanager
+def recording_command(settings: Settings, name: str, vmid: str) -> Iterator[Record]:
+    """Record a command of root's that is no operation. Its arguments are left out: any may be a secret."""
+    record, address = (
+        Record(settings, os.urandom(6).hex(), []),
+        os.environ.get("SSH_CLIENT", "").partition(" ")[0],
+    )
+    values = {"operation": f"command {name} {vmid}".rstrip(), "address": address or None}
+    with _running(record, _origin("root@pam", vmid) | values):
+        yield record
+
+
+@contextmanager
+def _running(record: Record, values: Mapping[str, object]) -> Iterator[None]:
+    record.send(values, is_running=True)
     token = CURRENT.set(record)
     try:
-        yield record
+        yield
     except BaseException as err:
         record.result = f"failed: {err}"
         raise
     finally:
         CURRENT.reset(token)
         if record.task:
-            _send(ctx.settings, {"attach": ""})
+            _send(record.settings, {"attach": ""})
         else:
             record.finish(record.result)
 

@@ -119,6 +119,26 @@ def test_deleted_directory_of_a_live_node_comes_back(lab, allow_warnings):
     assert "does not exist" in sh(n2, "pvecm history restore qemu-server/201.conf", fails=True)
 
 
+def test_vm_whose_id_another_node_owns_is_reported(lab):
+    _, n2 = lab.nodes
+    sh(n2, f"qm create 202 {VM} --start 1; mv /etc/pve/nodes/n{{2,1}}/qemu-server/202.conf")
+    found = troubles(n2)["GUEST_VANISHED"]
+    assert "the config with its ID is on n1" in found["evidence"]
+    assert (stop := "qm stop 202 --migratedfrom n1") in str(found)
+    sh(n2, f"{stop}; mv /etc/pve/nodes/n{{1,2}}/qemu-server/202.conf; qm destroy 202")
+
+
+def test_container_commands_are_recorded_and_reverted(lab):
+    n1, _ = lab.nodes
+    n1.write_file("/etc/pve/local/lxc/203.conf", "lock: backup\nmemory: 64\nrootfs: /srv\n")
+    sh(n1, "pct unlock 203; pct exec 203 -- echo hunter22 || pct set 203 --memory 99")
+    memory, run, unlock, _ = changes(n1, "--guest 203")
+    assert (unlock["operation"], run["operation"]) == ("command unlock 203", "command exec 203")
+    assert "hunter22" not in str(run)
+    sh(n1, f"pvecm history revert {memory['id']} --dry-run 1; pct config 203 | grep 'memory: 99'")
+    sh(n1, f"pvecm history revert {memory['id']}; pct config 203 | grep 'memory: 64'; pct destroy 203")
+
+
 def test_tenant_sees_and_reverts_only_what_it_may(lab):
     n1, _ = lab.nodes
     sh(n1, "qm create 400 --name former; qm destroy 400; qm create 400 --name mine --cipassword hunter22")
@@ -141,6 +161,7 @@ def test_tenant_sees_and_reverts_only_what_it_may(lab):
     former = changes(n1, "--guest 400")[-1]
     assert "no such change" in api("GET", f"cluster/history/show?change={former['id']}")["message"]
     assert "VM.Config.Memory" in api("POST", f"cluster/history/revert?change={memory['id']}")["message"]
+    assert "VM.Config.Memory" in str(api("POST", f"cluster/history/revert?change={memory['id']}&dry-run=1"))
     assert api("POST", f"cluster/history/revert?change={cores['id']}")["data"]
     assert sh(n1, "qm config 400 | grep -E '^(cores|memory)'") == "memory: 99\n"
     journal = sh(n1, "journalctl -t pve-audit -o verbose")

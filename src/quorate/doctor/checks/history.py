@@ -9,9 +9,13 @@ from typing import Final
 
 from quorate.cfs import audit
 from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile, path_of
+from quorate.config.lines import decode
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
+from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.qemu.run.control import without_config
+from quorate.guests.qemu.run.runtime import running_machines, running_pid
 from quorate.history import losses, peers
 from quorate.history.edits import printable
 from quorate.history.listing import moment
@@ -33,7 +37,7 @@ def check_history(host: Host) -> list[Trouble]:
     try:
         with opened(path) as db:
             peers.fill_gaps(host, db, from_beginning=False)
-            troubles += [*_dropped(host, db), *_vanished(host, db)]
+            troubles += [*_dropped(host, db), *_vanished(host, db), *_misplaced(host)]
     except HistoryError as err:
         error = error or str(err)
     if error:
@@ -89,4 +93,31 @@ def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
                     "what it has not saved",
                 ),
             ),
+        )
+
+
+def _misplaced(host: Host) -> Iterator[Trouble]:
+    """After a merge or an ``mv``, a VM can run on a node that does not own its ID."""
+    for vmid, pid in running_machines(host.settings):
+        guest = host.cfs.guests().get(vmid)
+        if guest is None or guest.node == host.node:
+            continue
+        file = GuestFile(decode(host.cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""))
+        is_migrating = file.current.values.get("lock") == "migrate" or any(
+            each.path(host.settings, vmid).exists() for each in (Arriving, Outgoing)
+        )
+        # A migration may have ended since the first look
+        if (
+            is_migrating
+            or host.cfs.guests_fresh().get(vmid) != guest
+            or running_pid(host.settings, vmid) != pid
+        ):
+            continue
+        stop = f"qm stop {vmid} --migratedfrom {guest.node}"
+        yield Trouble(
+            Kind.GUEST_VANISHED,
+            f"VM {vmid} runs on {host.node}, but the config with its ID is on {guest.node}",
+            (f"pvecm history --guest {vmid}", "pvecm history dropped"),
+            f"guest/{vmid}",
+            destructive=(Destructive(stop, "its config is not to come back", "what it has not saved"),),
         )

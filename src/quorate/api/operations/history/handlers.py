@@ -144,8 +144,10 @@ def _apply(ctx: Context, db: Database, edits: Sequence[Edit], dry_run: bool) -> 
 
 def _update(ctx: Context, kind: str, vmid: int, parameters: dict[str, str], dry_run: bool) -> None:
     """Change a config exactly as the caller could through the API."""
-    declared = import_module(f"quorate.api.operations.nodes.{kind}.config").OPERATIONS
-    operation = next(each for each in declared if each.method == "PUT" and each.path.endswith("/config"))
+    module = import_module(f"quorate.api.operations.nodes.{kind}.config")
+    operation = next(
+        each for each in module.OPERATIONS if each.method == "PUT" and each.path.endswith("/config")
+    )
     given = {**parameters, "node": ctx.node, "vmid": str(vmid)}
     values = verified(given, operation.parameters, words=True)
     if ctx.user != ROOT:
@@ -153,8 +155,7 @@ def _update(ctx: Context, kind: str, vmid: int, parameters: dict[str, str], dry_
             raise ApiError(403, f"Permission check failed ({refusal})")
         if names := operation.root_only & given.keys():
             raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(names, ONLY_ROOT))
-    if not dry_run:
-        operation.call(ctx, given, words=True)
+    (replace(operation, handler=module.rehearse) if dry_run else operation).call(ctx, given, words=True)
 
 
 def _losses(ctx: Context, db: Database, path: str, warnings: list[str]) -> list[losses.Loss]:

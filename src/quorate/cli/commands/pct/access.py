@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from quorate.base.settings import Settings
+from quorate.cfs import audit
 from quorate.cli.commands.pct.declare import own_command
 from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.config.guest import GuestFile, is_true
@@ -142,6 +143,8 @@ def _running_config(settings: Settings, params: dict[str, Any]) -> GuestFile:
 
 
 def _become(program: str, arguments: list[str]) -> NoReturn:
+    if record := audit.CURRENT.get():
+        record.finish("started")
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the program would inherit
         signal.signal(number, signal.SIG_DFL)
     try:

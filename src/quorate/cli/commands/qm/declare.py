@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
+from quorate.cfs import audit
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import Command, CommandFailed
 from quorate.cli.framework.operation_commands import Entry
@@ -21,6 +22,11 @@ POWER_COMMANDS: Final[Mapping[str, Entry]] = {
     name: Entry(f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{name}", ("vmid",))
     for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
 }
+_RECORDED: Final = (
+    *("terminal", "monitor", "console", "enter", "exec", "push", "pull"),
+    *("unlock", "reconcile", "rescan", "disk rescan", "mount", "unmount", "fsck", "fstrim"),
+)
+"""The commands of ``qm`` and ``pct`` that change or enter a guest without an operation's record."""
 
 
 def own_command(
@@ -35,7 +41,12 @@ def own_command(
 
     def failing(params: dict[str, Any]) -> int:
         try:
-            return run(settings, params)
+            if name not in _RECORDED or params.get("dryrun"):
+                return run(settings, params)
+            with audit.recording_command(settings, name, str(params.get("vmid", ""))) as record:
+                if status := run(settings, params):
+                    record.result = f"failed: exit status {status}"
+                return status
         except _failures() as err:
             raise CommandFailed(str(err)) from err
 

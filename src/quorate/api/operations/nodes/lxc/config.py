@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorate.api.operations.nodes.guest.common import DIGEST, host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import require_differences
@@ -42,6 +42,7 @@ def _set(
     delete: list[str] | None = None,
     revert: list[str] | None = None,
     digest: str | None = None,
+    is_rehearsal: bool = False,
     **options: object,
 ) -> None:
     from quorate.guests.lxc.config.reconfigure import Change, HotplugError, change  # keeps `pct config` cheap
@@ -60,10 +61,18 @@ def _set(
         values={k: v for k, v in values.items() if k not in _FIXED}, revert=reverted, digest=digest
     )
     with refusing():
+        if is_rehearsal:
+            authorize(ConfigStore(host_of(ctx), int(vmid), "lxc").read())
+            return
         try:
             change(host_of(ctx), int(vmid), wanted, authorize)
         except HotplugError as err:
             raise ApiError(400, "Hot-plug failed; these options are unchanged.", err.errors) from err
+
+
+def rehearse(ctx: Context, **values: Any) -> None:
+    """Run the checks of a ``PUT``, and change nothing."""
+    _set(ctx, is_rehearsal=True, **values)
 
 
 def _check(

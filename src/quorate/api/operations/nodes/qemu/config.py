@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorate.api.operations.nodes.guest.common import (
     DIGEST,
@@ -84,6 +84,12 @@ def _check(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> None:
         require_privilege(ctx, f"/vms/{vmid}", "VM.Allocate")
         require_template(ctx, vmid)
         check_convertible(host_of(ctx), int(vmid), file)
+
+
+def rehearse(ctx: Context, node: str, vmid: str, **values: Any) -> None:
+    """Run the checks of a ``PUT``, and change nothing."""
+    with refusing():
+        _check(ctx, vmid, _wanted(ctx, vmid, **values), read_config(host_of(ctx), int(vmid)))
 
 
 def _apply(ctx: Context, wanted: Change, host: Host, vmid: int) -> None:
