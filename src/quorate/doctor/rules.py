@@ -117,7 +117,7 @@ def _half_joined(facts: Facts) -> Iterator[Trouble]:
         evidence = "Corosync is configured on this node, but /etc/pve holds no cluster's configuration"
         yield Trouble(Kind.HALF_JOINED, evidence, ("ls -R /etc/pve/nodes",), destructive=(again,))
     elif facts.clustered and facts.mounted and not facts.has_certificate and not renaming:
-        evidence = f"{facts.node} has no certificate in /etc/pve/nodes/{facts.node}"
+        evidence = f"{facts.node} is a member, but has no certificate in /etc/pve/nodes/{facts.node}"
         finish = ("pvecm updatecerts --force", "systemctl reload-or-restart pvedaemon pveproxy")
         yield Trouble(Kind.HALF_JOINED, evidence, finish)
     for name, other in facts.others.items():
