@@ -1,6 +1,6 @@
-"""./dev history: the history check on a lab of its own, then a pmxcfs killed at random instants.
+"""./dev history: the history check on a lab, splits with forced quorum, then a pmxcfs killed at random.
 
-Starts both and adds up their verdicts; what they do is in tests/history and tests/real.
+Starts each and adds up their verdicts; what they do is in tests/history and tests/real.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from lab.setup import ROOT, VENV
 
 MIN_NODES = 3
 """With two, every fault takes quorum from all."""
+MIN_SPLITS = 4
+"""One of each kind."""
 CRASHES = "tests/real/filesystem/test_pmxcfs_crashes.py"
 
 
@@ -26,9 +28,11 @@ def history(*, minutes: float, seed: int | None, nodes: int, kills: int) -> int:
     if minutes <= 0 or kills < 0:
         raise LabError("Give a positive number of minutes, and no negative number of kills.")
     python = str(VENV / "bin/python")
-    options = ["--minutes", str(minutes), "--nodes", str(nodes)]
+    options = ["--nodes", str(nodes)]
     options += [] if seed is None else ["--seed", str(seed)]
-    codes = [_run([python, "-m", "tests.history.run", *options])]
+    codes = [_run([python, "-m", "tests.history.run", "--minutes", str(minutes), *options])]
+    rounds = max(MIN_SPLITS, round(minutes))
+    codes.append(_run([python, "-m", "tests.history.splits", "--rounds", str(rounds), *options]))
     if kills:
         print(f"\nKilling a pmxcfs on a host of its own {kills} times ...", flush=True)
         codes.append(_run([python, "-m", "pytest", "-q", CRASHES], QUORATE_TEST_KILLS=str(kills)))

@@ -1,6 +1,5 @@
 """A marked value goes to every secret parameter of the API, and appears in no record or difference."""
 
-import re
 from dataclasses import replace
 
 import pytest
@@ -10,15 +9,11 @@ from quorate.api.operations.all import all_operations
 from quorate.base.settings import Settings
 from quorate.cfs import audit
 from quorate.history.edits import Edit, difference
-from quorate.schema import ApiError, Array, Context, String
+from quorate.schema import ApiError, Context, String
 from quorate.schema.permissions import WORLD
+from tests.support.secret_parameters import secret_parameters
 
 MARK = "m4rked-v4lue"
-DESCRIBED_AS_SECRET = re.compile(r"(?i)password|secret|private key|credential|keyring|ticket")
-"""Independent of the product's rule, which goes by names."""
-NO_SECRETS = {"ciuser"}
-"""Their descriptions only mention one."""
-OTHER_SECRETS = {"token", "totp", "value", "keys", "key", "data", "env", "header", "input-data", "client-key"}
 
 
 def test_every_change_is_recorded_without_its_secrets(monkeypatch):
@@ -36,13 +31,8 @@ def test_every_change_is_recorded_without_its_secrets(monkeypatch):
             or operation.path.endswith(audit._QUERIES)
         ):
             continue
-        secrets = {
-            name
-            for name, each in operation.parameters.items()
-            if isinstance(each, String | Array) and not getattr(each, "enum", None)
-            if name in OTHER_SECRETS or DESCRIBED_AS_SECRET.search(each.description)
-        }
-        for name in {*secrets, "mistyped"} - NO_SECRETS:
+        secrets = secret_parameters(operation)
+        for name in (*secrets, "mistyped"):
             sent.clear()
             declared = {key: String(optional=True) for key in secrets}
             with pytest.raises(ApiError):
