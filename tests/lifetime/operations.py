@@ -266,6 +266,21 @@ def _request(seen, state):
     return f"{stop}ha-manager set {sid_of(seen.vmid)} --state {state}"
 
 
+def _lose_config(seen):
+    path = f"/etc/pve/nodes/{seen.node}/{'qemu-server' if seen.is_vm else 'lxc'}/$id.conf"
+    return f"rm {path} && pvecm history restore {path}"
+
+
+def _undoable_disks(_world, seen):
+    return [(key,) for key in _extra_keys(seen, used=True) if not seen.process]
+
+
+def _undo_detach(_seen, key):
+    newest = """python3 -c 'import json; print(json.load(open(0))["changes"][0]["id"])'"""
+    change = f"$(pvecm history --guest $id --output-format json | {newest})"
+    return f"$g set $id --delete {key} && pvecm history revert {change}"
+
+
 def _when(condition):
     return lambda world, seen: [()] * bool(condition(seen))
 
@@ -414,6 +429,14 @@ OPERATIONS = {
         _script("pvesr accept-loss $id-0"),
         lambda world, seen, _sure: world.accepted.add(seen.vmid),
     ),
+    "node-recover": Operation(
+        0,
+        _NEVER,
+        lambda seen: f"pvecm node recover {seen.node} --vmid $id --confirm-off 1",
+        lambda world, seen, _sure: world.recovered.add(seen.vmid),
+    ),
+    "lose-config": Operation(1, _when(lambda seen: not seen.requested), _lose_config),
+    "undo-detach": Operation(2, _undoable_disks, _undo_detach),
     "unlock": Operation(0, _NEVER, _script("$g unlock $id")),
     "revert": Operation(0, _NEVER, _script("$g set $id --revert {}")),
     "force-delsnapshot": Operation(0, _NEVER, _script("$g delsnapshot $id {} --force 1"), may="snapshots"),

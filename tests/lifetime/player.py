@@ -43,7 +43,7 @@ class Player:
         self.played, self.findings, self.durations = [], [], {}
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
-        self._failed_at = {}
+        self._failed_at, self._recovery_reports = {}, {}
         self._identities = Identities()
         self._verdicts = Verdicts(self)
         self.settle()
@@ -165,6 +165,7 @@ class Player:
             self.succeeded["(failovers with a loss)"] += 1
             since = f"--since=@{self._failed_at[vmid]:.0f}"
             journal = "".join(node.journal("pve-ha-crm", since) for node in self.lab.nodes)
+            journal += self._recovery_reports.pop(vmid, "")
             if not re.search(rf"{sid_of(vmid)}'.*(are missing|precedes the last)", journal):
                 unreported = ViolationError(1, "a failover has lost writes, and HA did not report the span")
                 self.report(vmid, unreported, is_usable=True)
@@ -196,6 +197,8 @@ class Player:
         sure = done.returncode == 0
         if sure and not step.interrupt:
             self.durations[step.name] = time.monotonic() - started
+        if step.name == "node-recover":
+            self._recovery_reports[vmid] = f"{sid_of(vmid)}' {' '.join(done.stdout.split())}"
         if sure and step.name == "accept-loss":
             with suppress(WaitTimeoutError):  # something else may still hold it
                 wait_for(lambda: self.look().guests[vmid].node != seen.node, timeout=60, period=2, what="HA")
@@ -242,6 +245,7 @@ class Player:
 
     def _isolate(self, node):
         self._fail(node)
+        self.world.is_off = False
         self.lab.cut(node)
 
     def _shutdown(self, name):

@@ -28,6 +28,10 @@ class World:
     """IDs of which a destroyed guest may have left a replica, with a warning."""
     partial: set = field(default_factory=set)
     """Unused disks that a killed copy has left."""
+    recovered: set = field(default_factory=set)
+    """The guests that the admin has recovered from the failed node without HA."""
+    is_off: bool = False
+    """The failed node is certain to be off."""
     accepted: set = field(default_factory=set)
     down: str = ""
     is_planned: bool = False
@@ -47,8 +51,10 @@ class World:
         return next(vmid for vmid in map(str, itertools.count(100 if vm else 200)) if vmid not in taken)
 
     def fail(self, node, *, planned=False):
+        self.is_off = True
         self.down, self.is_planned, self.before_failure = node, planned, self.view
         self.accepted.clear()
+        self.recovered.clear()
         if not planned:
             self.disturbed |= {vmid for vmid, seen in self.view.guests.items() if seen.node == node}
 
@@ -78,7 +84,7 @@ class World:
     def _judge_failover(self, seen):
         last = self.before_failure.guests.get(seen.vmid, seen)
         is_accepted = seen.vmid in self.accepted
-        was_at_risk = not self.is_planned and last.requested == "started"
+        was_at_risk = seen.vmid in self.recovered or (not self.is_planned and last.requested == "started")
         is_shared = all(volume.startswith(SHARED) for volume in seen.disks.values())
         # Without a record before the failure, the first run ended meanwhile
         announced = (

@@ -51,7 +51,7 @@ console statd history
 protection
 doctor
 health
-drain
+drain noderecovery
 upgrade
 takeover
 api
@@ -114,6 +114,7 @@ PURE = [
     "quorate.doctor.rules",
     "quorate.health.changes",
     "quorate.drain.planner",
+    "quorate.noderecovery.planner",
     "quorate.backup.disaster.planner",
     "quorate.upgrade.engine",
     "quorate.protection.answers",

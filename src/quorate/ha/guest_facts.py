@@ -156,6 +156,11 @@ class GuestFacts:
         self._refresh_cluster(changes)
         return self._read_blockers(*self._guests[sid], True, dict.fromkeys(self._nodes, volumes))
 
+    def recovery_blocker(self, guest: Guest, file: GuestFile, node: str) -> str | None:
+        """Return why a guest with this config could not be recovered on a node that has all its volumes."""
+        self._refresh_cluster(self._cfs.changes())
+        return self._config_blockers(guest, file, [node], True, {node: None}).get(node)
+
     def blocker_reader(self) -> Callable[[Guest, GuestFile, str], str | None]:
         """Return a function that checks a config for a migration to one node, and does no I/O."""
         self._refresh_cluster(self._cfs.changes())

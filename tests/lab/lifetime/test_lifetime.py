@@ -55,6 +55,26 @@ power-cut n3
 return n3
 replicate 100
 """
+STEPS_WITHOUT_HA = """
+create 100 n2 btrfs
+create 200 n2 dir
+add 200 mp0 dir
+undo-detach 200 mp0
+protect 100 n1 manual
+protect 200 n3 manual
+start 100
+start 200
+write 200 mp0
+lose-config 100
+replicate 100
+replicate 200
+write 100 scsi0
+power-cut n2
+node-recover 100
+node-recover 200
+return n2
+replicate 100
+"""
 STEPS_WITH_RESTARTS = """
 create {id} n1 {storage}
 start {id}
@@ -143,6 +163,16 @@ def test_replication_resumes_after_a_failover_from_a_node_that_never_had_a_repli
         assert "btrfs:100/vm-100-lost-" in player.run("n3", "pvesr lost").stdout
 
     assert run(steps, ARTIFACTS / "test-third-node").findings == []
+
+
+@pytest.mark.long
+def test_admin_undoes_mistakes_and_recovers_a_node_without_ha():
+    def steps(player):
+        yield from parse_steps(STEPS_WITHOUT_HA)
+        assert not player.failed
+        assert player.succeeded["(failovers with a loss)"]
+
+    assert run(steps, ARTIFACTS / "test-without-ha").findings == []
 
 
 @pytest.mark.long

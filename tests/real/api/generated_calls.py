@@ -361,6 +361,7 @@ WITHOUT_SUCCESS: Final = {
     },
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
+    "POST /nodes/{node}/recover": "needs a dead node; test_node_recovery.py has one",
     "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",
     **dict.fromkeys(
         (

@@ -736,6 +736,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /nodes/{node}/apt/update": NODE_MODIFY,
     "POST /nodes/{node}/apt/upgrade": needs("/nodes/n1", "Sys.Modify & Sys.PowerMgmt"),
     "GET /nodes/{node}/drain": NODE_AUDIT,
+    "POST /nodes/{node}/recover": needs("/", "Sys.Console & Sys.Modify & Sys.PowerMgmt"),
     "POST /nodes/{node}/drain": PLANNED_WORK,
     "DELETE /nodes/{node}/drain": PLANNED_WORK,
     "GET /cluster/upgrade": AUDIT,

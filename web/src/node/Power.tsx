@@ -9,6 +9,7 @@ import { useMay } from "../api/rights";
 import { isOn } from "../logic/guest";
 import { AbsenceDialog } from "./Absence";
 import { DrainButtons } from "./Drain";
+import { RecoverButton } from "./Recover";
 
 const COMMANDS = { reboot: "Reboot", shutdown: "Shut down" } as const;
 type Command = keyof typeof COMMANDS;
@@ -19,6 +20,7 @@ export function Power({ node, live }: { node: string; live: Live }): ReactElemen
   const running = live.resources.filter((entry) => entry.vmid !== undefined && entry.node === node && isOn(entry.status));
   return (
     <div className="q-buttons">
+      <RecoverButton node={node} live={live} />
       <DrainButtons node={node} />
       {(Object.keys(COMMANDS) as Command[]).map((each) => (
         <Button key={each} variant="secondary" size="sm" onClick={() => setCommand(each)}>

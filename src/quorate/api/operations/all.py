@@ -68,6 +68,7 @@ _MODULES: Final = {
     "cluster.availability.protection": "cluster/ha cluster/protection",
     "cluster.availability.upgrade": "cluster/upgrade",
     "nodes.drain": "nodes/*/drain",
+    "nodes.recover": "nodes/*/recover",
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
     "nodes.apt": "nodes/*/apt",

@@ -65,6 +65,7 @@ class RestoreOptions:
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Options that replace the stored ones. With ``rootfs``, only these mount points exist."""
     isolate: Isolation | None = None
+    keep_firewall: bool = False
 
 
 class Authority(Protocol):
@@ -119,7 +120,11 @@ def restore_container(
         is_template = is_true(file.current.values.pop("template", None))
         storages = [point.new[0] or request.storage for point in points if point.new is not None]
         bwlimit = copy_speed(host, "restore", *storages, limit=request.limit) // 1024
-        rules = None if request.isolate else _allowed_rules(host, backup.firewall, authority)
+        rules = (
+            None
+            if request.isolate or request.keep_firewall
+            else _allowed_rules(host, backup.firewall, authority)
+        )
         with (
             ExitStack() as until_written,
             create.building(host, vmid, file, storage=request.storage, overwrite=request.overwrite) as draft,

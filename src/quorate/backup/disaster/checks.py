@@ -174,17 +174,10 @@ class Checker:
             vmid=backup.vmid,
             archive=archive,
             stored=stored,
-            map_storage=self._map_storage,
+            map_storage=partial(mapped_storage, self._host, request.storages),
             overrides=overrides,
             limit=request.limit,
         )
-
-    def _map_storage(self, saved: str) -> str:
-        try:
-            Storages(self._host).storage(target := target_of(saved, self._request.storages))
-        except StorageError as err:
-            raise BackupError(f"{err}: choose another with '--target-storage {saved}:STORAGE'") from err
-        return target
 
     def _conflict(self, backup: GuestBackup, volid: str) -> str:
         present, conflict = read_identity(self._host.cfs, backup.vmid), taken(self._host, backup.vmid)
@@ -237,6 +230,15 @@ class Checker:
             step.warnings.append("an HA resource already has its ID, so HA may start it at once")
         elif choice.saved and choice.saved.is_ha_managed:
             step.notes.append(f"was an HA resource: add it again with 'ha-manager protect {choice.vmid}'")
+
+
+def mapped_storage(host: Host, mapping: Mapping[str, str], saved: str) -> str:
+    """Return the storage of this node for disks that were saved from ``saved``. Raises BackupError."""
+    try:
+        Storages(host).storage(target := target_of(saved, mapping))
+    except StorageError as err:
+        raise BackupError(f"{err}: choose another with '--target-storage {saved}:STORAGE'") from err
+    return target
 
 
 def leftover_warnings(host: Host, storage: str, vmid: int) -> list[str]:

@@ -41,6 +41,8 @@ class Restore:
     map_storage: Callable[[str], str]
     overrides: Mapping[str, str]
     limit: Limit
+    in_place: bool = False
+    """Replace a placeholder on this node, and keep the guest's firewall rules."""
 
 
 class Preview(NamedTuple):
@@ -53,7 +55,7 @@ class GuestType(NamedTuple):
     preview: Callable[[Restore], Preview]
     """Runs the restore's checks, and changes nothing."""
     restore: Callable[[Restore], None]
-    """Fails if the VMID is taken."""
+    """Fails if the VMID is taken, unless it is ``in_place``."""
     predict_start: Callable[[Probe, int, GuestFile, Purpose, Collection[str]], StartResult]
     make_template: Callable[[Host, int], None]
 
@@ -72,7 +74,11 @@ class _Root:
 
 def _vm_options(restore: Restore) -> vm_restore.RestoreOptions:
     return vm_restore.RestoreOptions(
-        map_storage=restore.map_storage, overrides=restore.overrides, limit=restore.limit
+        map_storage=restore.map_storage,
+        overrides=restore.overrides,
+        limit=restore.limit,
+        force=restore.in_place,
+        keep_firewall=restore.in_place,
     )
 
 
@@ -107,7 +113,12 @@ def _container_options(restore: Restore) -> container_restore.RestoreOptions:
             saved = MountPoint.parse(point.key, restore.stored.values[point.key]).volume.partition(":")[0]
             volume = f"{restore.map_storage(saved)}:{volume.partition(':')[2]}"
         mounts[point.key] = point.with_options(volume).to_text()
-    return replace(options, overrides={**restore.overrides, **mounts})
+    return replace(
+        options,
+        overrides={**restore.overrides, **mounts},
+        overwrite=restore.in_place,
+        keep_firewall=restore.in_place,
+    )
 
 
 def _preview_container(restore: Restore) -> Preview:

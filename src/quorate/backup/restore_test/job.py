@@ -49,7 +49,7 @@ def run_job(host: Host, job: Job, guests: Sequence[int]) -> None:
 
 def counts_for_guest(host: Host, store: Store, name: ArchiveName) -> bool:
     """Return whether a backup is the present guest's own, and not older than the last one tested there."""
-    if name.vmid is None or name not in _own_backups(host, store, name.vmid):
+    if name.vmid is None or name not in own_backups(host, store, name.vmid):
         return False
     return name.time >= _last_test(host, name.vmid, target_of(store.label(name.name))).backup_time
 
@@ -61,11 +61,11 @@ def _last_test(host: Host, vmid: int, target: str) -> RestoreResult:
 def _newest(host: Host, job: Job, vmid: int) -> Request | None:
     """List the storage again for each guest: a backup may have pruned what was the newest."""
     store = open_target(host, Options.load(host.settings, job.options)).store
-    if store is None or not (own := _own_backups(host, store, vmid)):
+    if store is None or not (own := own_backups(host, store, vmid)):
         return None
     name = max(own, key=lambda each: each.time)
     return Request(
-        archive=_open(store, name),
+        archive=open_backup(store, name),
         name=name,
         label=store.label(name.name),
         is_recorded=True,
@@ -74,14 +74,14 @@ def _newest(host: Host, job: Job, vmid: int) -> Request | None:
     )
 
 
-def _own_backups(host: Host, store: Store, vmid: int) -> Sequence[ArchiveName]:
+def own_backups(host: Host, store: Store, vmid: int) -> Sequence[ArchiveName]:
     guest, origin = host.cfs.guests_fresh().get(vmid), read_origin(host.cfs, vmid)
     if guest is None or origin is None:
         return []
     return own_archives(origin, store, store.listing(guest.kind, vmid)).archives
 
 
-def _open(store: Store, name: ArchiveName) -> Path | StoredBackup:
+def open_backup(store: Store, name: ArchiveName) -> Path | StoredBackup:
     if isinstance(store, BackupDirectory):
         return store.path / name.name
     assert isinstance(store, RepositoryStore)

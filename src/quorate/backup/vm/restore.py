@@ -63,6 +63,7 @@ class RestoreOptions:
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Options that replace the stored ones; no drives."""
     isolate: Isolation | None = None
+    keep_firewall: bool = False
     map_storage: Callable[[str], str] = str
     """Without ``storage``: returns the target for a disk's original storage."""
 
@@ -123,7 +124,7 @@ def restore_vm(
                 host, "restore", *(disk.storage for disk in disks.values()), limit=options.limit
             )
             _write_disks(host, saved, written, speed // 1024)
-            firewall = None if options.isolate else header.configs.get(FIREWALL_FILE)
+            firewall = None if options.isolate or options.keep_firewall else header.configs.get(FIREWALL_FILE)
             if firewall is not None and not authority.may_set_firewall():
                 host.out.warning("the firewall rules are not restored: that needs VM.Config.Network")
                 firewall = None

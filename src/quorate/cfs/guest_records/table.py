@@ -82,6 +82,7 @@ _RECOVERIES: Final[Row] = Row(
 REPLICATION_STATE: Final = Row("/var/lib/pve-manager/pve-replication-state.json", Fate.EXPIRE)
 LEFT_DISKS: Final = Row("nodes/{node}/left-disks/{vmid}", Fate.KEEP)
 
+RESTORING: Final = Row("nodes/{node}/restoring/{vmid}")
 RECORDS: Final = (
     Row("backup-owners/{vmid}.json", Fate.KEEP),
     Row("backup-postponed/{vmid}.*"),
@@ -97,6 +98,7 @@ RECORDS: Final = (
     Row("nodes/{node}/left-snapshots/{vmid}"),
     _REPLICAS,  # before the marks, which say that a replica is outdated
     Row("nodes/{node}/released-volumes/{vmid}"),
+    RESTORING,
     Row("protection/{vmid}.json"),
     Row("replica-losses/{vmid}"),
     Row("replica-marks/{vmid}.*"),

@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterable
 from typing import Final
 
+from quorate.cfs.client import Cfs
 from quorate.guests.core import recovery_notes
 from quorate.node.host import Host
 
@@ -53,6 +54,12 @@ def reporting_nodes(host: Host, vmid: int, key: str) -> list[str]:
         for node, value in sorted(host.cfs.status_of_all(key).items())
         if node != host.node and node in members and members[node].online and vmid in _numbers(value)
     ]
+
+
+def last_reported(cfs: Cfs, node: str, keys: Iterable[str]) -> set[int]:
+    """Return what a node has last reported. It is kept in memory after the node's death. Raises CfsError."""
+    values = (cfs.status_of_all(key).get(node, b"") for key in keys)
+    return {vmid for value in values for vmid in _numbers(value) if isinstance(vmid, int)}
 
 
 def _usage_samples(host: Host, node: str) -> set[tuple[str, ...]]:

@@ -9,7 +9,7 @@ import json
 import shlex
 import subprocess
 import sys
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import StrEnum
 from functools import partial
 from tempfile import TemporaryFile
@@ -141,12 +141,21 @@ def _begin(host: Host, user: str, action: Action, options: Options, guest: Local
         raise GuestError("it no longer exists")
     given = {key: value for key, value in options(guest).items() if value is not None}
     arguments = ["guest-action", user, action, guest.kind, str(guest.vmid), json.dumps(given)]
-    argv = [*own_command("commands.pvesh.main"), *arguments]
-    if owner.node != host.node:
-        member = host.cfs.members().nodes.get(owner.node)
-        if member is None or not member.online or member.ip is None:
-            raise GuestError(f"node '{owner.node}' is offline")
-        argv = Remote(host, owner.node, member.ip, _SSH_LIMITS).argv("--", shlex.join(["pvesh", *arguments]))
+    return start_job(command_on(host, owner.node, "pvesh", arguments))
+
+
+def command_on(host: Host, node: str, program: str, arguments: Sequence[str]) -> list[str]:
+    """Return the argv that runs one of our commands on any node. Raises GuestError."""
+    if node == host.node:
+        return [*own_command(f"commands.{program}.main"), *arguments]
+    member = host.cfs.members().nodes.get(node)
+    if member is None or not member.online or member.ip is None:
+        raise GuestError(f"node '{node}' is offline")
+    return Remote(host, node, member.ip, _SSH_LIMITS).argv("--", shlex.join([program, *arguments]))
+
+
+def start_job(argv: Sequence[str]) -> _ProcessJob:
+    """Start a command whose output goes to the task's log. Raises GuestError."""
     errors = TemporaryFile()  # noqa: SIM115 - the job closes it
     try:
         return _ProcessJob(start(argv, stdout=sys.stdout.fileno(), stderr=errors), errors)

@@ -27,12 +27,18 @@ REMOVED_LOCKS: Final = frozenset(
 
 
 def take_over(
-    host: Host, vmid: int, source: str, target: str, report: Callable[[str], None] = lambda _: None
+    host: Host,
+    vmid: int,
+    source: str,
+    target: str,
+    report: Callable[[str], None] = lambda _: None,
+    *,
+    uses_replica: bool = True,
 ) -> str | None:
     """Move a guest from the fenced node ``source`` to ``target``; return the config lock that was removed.
 
-    The caller must hold the source's agent lock. It only touches /etc/pve, and can be repeated after an
-    interruption. ``report`` is told what a recovery from a replica loses. Raises GuestError or CfsError.
+    The caller must hold the source's agent lock, or have it confirmed off. It only touches /etc/pve, and can
+    be repeated. ``report`` is told what a recovery from a replica loses. Raises GuestError or CfsError.
     """
     cfs = host.cfs
     cfs.require_quorate()
@@ -54,8 +60,9 @@ def take_over(
     old, new = (path_of(node, guest.kind, vmid) for node in (source, target))
     removed = _remove_lock(host, vmid, old, is_moving=True)
     text = decode(cfs.read_fresh(old) or b"", errors="surrogateescape")
+    file = GuestFile(text, vmid)
     with raising(GuestError, StorageError):
-        losses = fit_to_replica(host, file := GuestFile(text, vmid), source, target)
+        losses = fit_to_replica(host, file, source, target) if uses_replica else []
     if losses and file.to_text() != text:
         cfs.write(old, encode(file.to_text()))
     for loss in losses:

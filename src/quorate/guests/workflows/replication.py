@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
@@ -17,6 +18,7 @@ from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import find_job, local_jobs, read_file, read_jobs
 from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.manual_move import fit_moved, moved_from
 from quorate.guests.core.replicas.snapshots.marker import marked_guests
 from quorate.guests.core.replicas.state import States, keep_only, update_state
 from quorate.guests.replication.handover import repair_direction
@@ -154,8 +156,14 @@ def _current(host: Host, job: Job) -> Job:
     guest = host.cfs.guests_fresh().get(job.guest)
     if guest is None or guest.node != host.node:
         raise BusyError(f"guest '{job.guest}' is not on local node")
-    if load_guest(host, job.guest).config.read().current.values.get("lock") == "migrate":
+    local = load_guest(host, job.guest)
+    if (lock := local.config.read().current.values.get("lock")) == "migrate":
         raise BusyError(f"guest '{job.guest}' is being migrated")
+    if lock == "create" and not job.remove_job:  # its config has no disks yet, but its replicas may have
+        raise BusyError(f"guest '{job.guest}' is being created or restored")
+    if moved_from(host, job.guest) and not local.is_running():  # reversing the job erases the evidence
+        with local.config.opened(skiplock=True) as file:
+            fit_moved(local.config, file, partial(_log.warning, "guest %d: %s", job.guest))
     current = next((each for each in repair_direction(host, job.guest) if each.id == job.id), None)
     if current is None:
         raise BusyError(f"no such job '{job.id}'")

@@ -128,15 +128,20 @@ def _with_secret(option: str, device: str) -> str:
         return f"{name}={read_password(f'Enter the {name} for {device}: ')}"
 
 
+def ask_whether_off(settings: Settings, node: str) -> None:
+    """Raise CommandFailed unless the answer is yes, and FenceError or CfsError if it could not count."""
+    require_confirmable(Host(settings=settings), node)
+    print(f"If '{node}' is still running, its guests will run twice and their disks will be corrupted.")
+    print(f"Have you verified that '{node}' is switched off (yes/no)? ", end="", flush=True)
+    if sys.stdin.readline().strip().lower() != "yes":
+        raise CommandFailed("not confirmed: nothing was changed")
+
+
 def _confirm_off(settings: Settings, operation: Operation, params: dict[str, Any]) -> int:
     node = params["node"]
     if sys.stdin.isatty():
         with raising(CommandFailed, FenceError, CfsError):
-            require_confirmable(Host(settings=settings), node)
-        print(f"If '{node}' is still running, its guests will run twice and their disks will be corrupted.")
-        print(f"Have you verified that '{node}' is switched off (yes/no)? ", end="", flush=True)
-        if sys.stdin.readline().strip().lower() != "yes":
-            raise CommandFailed("not confirmed: nothing was changed")
+            ask_whether_off(settings, node)
     call(settings, operation, params)
     print(f"node '{node}' is confirmed off; HA can now recover its guests")
     return 0

@@ -23,6 +23,7 @@ from quorate.cli.commands.pvecm import (
     doctor as pvecm_doctor,
     history as pvecm_history,
     network as pvecm_network,
+    recover as pvecm_recover,
     upgrade as pvecm_upgrade,
 )
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
@@ -70,6 +71,7 @@ def build_tree(settings: Settings) -> CommandTree:
     commands = [
         *pvecm_network.commands(settings),
         *pvecm_upgrade.commands(settings),
+        *pvecm_recover.commands(settings),
         *pvecm_history.commands(settings),
         operation_command(settings, "token list", Entry("", ()), join_tokens.LIST, group=1),
         operation_command(settings, "token revoke", Entry("", ("token",)), join_tokens.REVOKE, group=1),

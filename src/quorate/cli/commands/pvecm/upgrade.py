@@ -97,7 +97,7 @@ def _plan(settings: Settings, operation: Operation, params: Params) -> int:
     if "nodes" in params:
         params["nodes"] = ",".join(params["nodes"])
     before = _read(settings).get("run", {}).get("id")
-    if _follow_task(settings, operation, params):
+    if follow_task(settings, operation, params):
         return BLOCKED
     return (
         _follow_run(settings, "done") if waits and _read(settings).get("run", {}).get("id") != before else 0
@@ -158,7 +158,7 @@ def _on_node(settings: Settings, operation: Operation, params: Params) -> int:
 
     host, node = Host(settings=settings), params["node"]
     if node == host.node:
-        return _follow_task(settings, operation, params)
+        return follow_task(settings, operation, params)
     if (member := host.cfs.members().nodes.get(node)) is None or not member.online:
         raise ClusterError(f"node '{node}' is offline" if member else f"no such node: {node}")
     if not is_supported(host, node):
@@ -179,7 +179,7 @@ def _on_node(settings: Settings, operation: Operation, params: Params) -> int:
         raise CommandFailed(f"interrupted, but the task continues on '{node}'") from None
 
 
-def _follow_task(settings: Settings, operation: Operation, params: Mapping[str, Any]) -> int:
+def follow_task(settings: Settings, operation: Operation, params: Mapping[str, Any]) -> int:
     from quorate.cli.framework.taskoutput import follow
 
     task = task_of(operation, call(settings, operation, params))

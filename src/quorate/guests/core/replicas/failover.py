@@ -80,6 +80,11 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     return notes
 
 
+def preview_fit(host: Host, file: GuestFile, replica: Replica, source: str) -> list[str]:
+    """Return what `fit_to_replica` would take out of the config. Raises CfsError, StorageError."""
+    return list(_fit_sections(host, GuestFile(file.to_text(), file.vmid), replica, source, "will be"))
+
+
 def lacks_snapshots(host: Host, file: GuestFile, replica: Replica) -> bool:
     """Return whether a recovery would make a snapshot unusable. Raises CfsError, StorageError."""
     fitted = GuestFile(file.to_text(), file.vmid)
@@ -106,7 +111,9 @@ def finish_recovery(host: Host, kind: str, file: GuestFile, replica_time: int) -
             host.out.warning(f"{entry.key}: unable to give the replica the size {entry.size}: {err}")
 
 
-def _fit_sections(host: Host, file: GuestFile, replica: Replica, source: str) -> Iterator[str]:
+def _fit_sections(
+    host: Host, file: GuestFile, replica: Replica, source: str, tense: str = "was"
+) -> Iterator[str]:
     assert file.vmid is not None
     may_lack_disks = read_marks(host.cfs, file.vmid).get(Mark.PARTIAL) == replica.time
     storages, has_snapshots = Storages(host).definitions(), _has_snapshots(host, replica)
@@ -118,7 +125,7 @@ def _fit_sections(host: Host, file: GuestFile, replica: Replica, source: str) ->
             if name or may_lack_disks or entry.key.startswith("unused"):
                 del values[entry.key]
                 key = f"{entry.key} of '{name}'" if name else entry.key
-                yield f"{key} was removed from the config: '{entry.volume}' is only on node '{source}'"
+                yield f"{key} {tense} removed from the config: '{entry.volume}' is only on node '{source}'"
         taken = values.get("snaptime", "")
         is_copied = has_snapshots and taken.isdecimal() and int(taken) <= replica.time
         is_lost = missing or (not is_copied and any(entry.is_attached for entry in local))

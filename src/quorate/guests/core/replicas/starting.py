@@ -6,6 +6,7 @@ from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.config.replication import FILE
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 
@@ -17,6 +18,10 @@ def before_start(host: Host, vmid: int, kind: str, file: GuestFile) -> None:
     from quorate.guests.core.replicas.marks import Mark, clear_marks, read_marks
 
     with raising(GuestError, CfsError):
+        if host.cfs.exists(f"nodes/{host.node}/replicas/{vmid}"):
+            from quorate.guests.core.replicas.manual_move import fit_moved
+
+            fit_moved(ConfigStore(host, vmid, kind), file, host.out.warning)
         if (recovered := read_marks(host.cfs, vmid).get(Mark.RECOVERED)) is not None:
             from quorate.guests.core.replicas.failover import finish_recovery
 

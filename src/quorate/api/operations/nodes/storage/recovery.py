@@ -77,8 +77,8 @@ def _recover(ctx: Context, node: str, storage: str, **values: Any) -> str:
         until=_time(values.get("until")),
         vmids=frozenset(map(int, values.get("vmid", ()))),
         excluded=frozenset(map(int, values.get("exclude", ()))),
-        storages=_mapping("target-storage", values.get("target_storage", "")),
-        bridges=_mapping("target-bridge", values.get("target_bridge", "")),
+        storages=parse_mapping("target-storage", values.get("target_storage", "")),
+        bridges=parse_mapping("target-bridge", values.get("target_bridge", "")),
         limit=Limit(values.get("bwlimit"), unrestricted=True),
         **{key: values[key] for key in ("unconfirmed", "onboot", "pools", "dry_run") if key in values},
     )
@@ -91,7 +91,7 @@ def _recover(ctx: Context, node: str, storage: str, **values: Any) -> str:
     )
 
 
-def _mapping(parameter: str, text: str) -> dict[str, str]:
+def parse_mapping(parameter: str, text: str) -> dict[str, str]:
     from quorate.guests.migration.disks import parse_map
 
     try:

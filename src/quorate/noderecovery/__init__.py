@@ -1,0 +1,1 @@
+"""Recovers the guests of a dead node without HA: ``pvecm node recover``."""

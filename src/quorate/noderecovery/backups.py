@@ -1,0 +1,181 @@
+"""Finds the backups from which this node could recover guests, and previews their restores."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from quorate.backup import sources
+from quorate.backup.archives.origin import Store
+from quorate.backup.disaster.checks import GUEST_FAILURES, mapped_storage
+from quorate.backup.disaster.guest_types import TYPES, Restore
+from quorate.backup.errors import BackupError
+from quorate.backup.restore_test.job import open_backup, own_backups
+from quorate.backup.restore_test.run import read_stored_config
+from quorate.backup.target import open_storage
+from quorate.cfs.guest_records.backup_status import read_status
+from quorate.config.guest import PENDING, GuestFile
+from quorate.guests.core.bandwidth import Limit
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.replicas.plan import age_text
+from quorate.guests.core.start_check import Purpose
+from quorate.guests.core.start_probe import Survey, bounded
+from quorate.guests.start.prediction import GUEST_TIMEOUT
+from quorate.ha.guest_facts import GuestFacts
+from quorate.node.host import Host
+from quorate.noderecovery.configs import LOCK, attached_disks, merged
+from quorate.noderecovery.orders import Order
+from quorate.noderecovery.planner import Source
+from quorate.storage.archive_names import ArchiveName
+from quorate.storage.storages import Storages
+
+
+class Backup(NamedTuple):
+    store: Store
+    name: ArchiveName
+
+
+def find_backups(host: Host, order: Order) -> dict[int, list[Source]]:
+    """Return each guest's newest backup, or the reason why it has none. Raises QuorateError."""
+    search = _Search(host, order)
+    return {vmid: list(search.sources(vmid)) for vmid in order.vmids}
+
+
+def named_backup(host: Host, volid: str, kind: str, vmid: int) -> Backup:
+    """Raises QuorateError."""
+    store = _open_store(host, volid.partition(":")[0])
+    for name in store.listing(kind, vmid).archives:
+        if store.label(name.name) == volid:
+            return Backup(store, name)
+    raise BackupError(f"'{volid}' is not among the backups with the ID {vmid}")
+
+
+def prepare_restore(
+    host: Host, order: Order, kind: str, vmid: int, backup: Backup
+) -> tuple[Restore, set[str]]:
+    """Also return the keys of the disks that the backup contains. Raises QuorateError, ValueError."""
+    stored = read_stored_config(archive := open_backup(*backup)).current
+    saved = {each.key for each in sources.choose_volumes(kind, stored.values) if each.included}
+    for key in attached_disks(stored.values).keys() - saved:
+        del stored.values[key]  # a container would get an empty volume
+    restore = Restore(
+        host=host,
+        vmid=vmid,
+        archive=archive,
+        stored=stored,
+        map_storage=partial(mapped_storage, host, order.storages),
+        overrides={"lock": LOCK, "template": "0"},
+        limit=Limit(None, unrestricted=True),
+        in_place=True,
+    )
+    return restore, saved
+
+
+def shared_storages(host: Host) -> set[str]:
+    return {name for name, storage in Storages(host).definitions().items() if storage.shared}
+
+
+def _open_store(host: Host, storage: str) -> Store:
+    store = open_storage(host, storage).store
+    assert store is not None
+    return store
+
+
+class _Search:
+    def __init__(self, host: Host, order: Order) -> None:
+        self._host, self._order, self._survey = host, order, Survey(host)
+        self._guests, self._shared = host.cfs.guests_fresh(), shared_storages(host)
+        self._stores: dict[str, Store] = {}
+        self._errors: dict[str, str] = {}
+        self._names = [
+            name
+            for name, storage in Storages(host).definitions().items()
+            if "backup" in storage.contents and storage.is_for(host.node)
+        ]
+
+    def sources(self, vmid: int) -> Iterator[Source]:
+        host, source = self._host, Source(node=self._host.node)
+        try:
+            if self._order.archive:
+                found = [named_backup(host, self._order.archive, self._guests[vmid].kind, vmid)]
+            else:
+                found = list(self._list(vmid))
+            if backup := max(found, key=lambda each: each.name.time, default=None):
+                source = self._dated(
+                    backup.store.label(backup.name.name), backup.store.creation_time(backup.name)
+                )
+                yield self._previewed(vmid, backup, source)
+        except GUEST_FAILURES as err:
+            yield replace(source, unusable=str(err))
+        status = read_status(host.cfs, vmid)
+        for storage, error in self._errors.items():
+            last = status.on(storage)
+            yield replace(self._dated(last.archive or "", last.time or 0), unusable=error)
+
+    def _dated(self, archive: str, time: int) -> Source:
+        text = f"a backup that is {age_text(max(0, self._host.clock.now() - time))} old ({archive})"
+        return Source(node=self._host.node, text=text, time=time, archive=archive)
+
+    def _list(self, vmid: int) -> Iterator[Backup]:
+        for name in (name for name in self._names if name not in self._errors):
+            try:
+                if name not in self._stores:
+                    self._stores[name] = _open_store(self._host, name)
+                store = self._stores[name]
+                yield from (Backup(store, each) for each in own_backups(self._host, store, vmid))
+            except GUEST_FAILURES as err:
+                self._errors[name] = f"the backups on storage '{name}' are unknown: {err}"
+
+    def _previewed(self, vmid: int, backup: Backup, source: Source) -> Source:
+        host, guest = self._host, self._guests[vmid]
+        original = ConfigStore(host, vmid, guest.kind).read(guest.node)
+        restore, saved = prepare_restore(host, self._order, guest.kind, vmid, backup)
+        preview = TYPES[guest.kind].preview(restore)
+        for storage in {volid.partition(":")[0] for volid in preview.volumes}:
+            Storages(host).activate(storage)
+        file = merged(original, preview.file, saved, self._shared)
+        check = partial(
+            TYPES[guest.kind].predict_start, self._survey, vmid, file, Purpose.RECOVERY, preview.volumes
+        )
+        result = bounded(check, "its start check", GUEST_TIMEOUT)
+        tied = GuestFacts(host).recovery_blocker(guest, file, host.node)
+        source = replace(source, blocker=tied or (result.reason if result.blockers else ""))
+        warnings = [*self._errors.values(), *result.notes]
+        if result.unknown:
+            warnings.append(f"its start is not checked: {result.unknown}")
+        if self._order.archive and backup.name not in own_backups(host, backup.store, vmid):
+            warnings.append("the backup is not known to be of this guest")
+        return self._with_losses(vmid, replace(source, warnings=warnings), original, saved)
+
+    def _with_losses(self, vmid: int, source: Source, original: GuestFile, saved: set[str]) -> Source:
+        disks, attached = (
+            attached_disks(original.current.values),
+            read_status(self._host.cfs, vmid).attached or {},
+        )
+        surviving = {key for key, volume in disks.items() if volume.partition(":")[0] in self._shared}
+        missing = [
+            key
+            for key in sorted(disks.keys() - surviving)
+            if key not in saved or attached.get(key, 0) > source.time
+        ]
+        warnings = [
+            *source.warnings,
+            *(f"the backup lacks {key} ({disks[key]})" for key in missing),
+            *(f"the newer '{disks[key]}' becomes an unused disk" for key in sorted(surviving & saved)),
+            *(
+                f"the backup brings back {key}, which was removed since"
+                for key in sorted(saved - disks.keys())
+            ),
+            *(
+                "its pending changes are dropped"
+                if name in PENDING.values()
+                else f"snapshot '{name}' is lost"
+                for name in original
+                if name in PENDING.values() or "snaptime" in original[name].values
+            ),
+        ]
+        return replace(
+            source, is_partial=bool(missing), replaces_shared=bool(surviving & saved), warnings=warnings
+        )

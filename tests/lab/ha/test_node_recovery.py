@@ -1,0 +1,176 @@
+"""``pvecm node recover``: the hard cases with a node that returns, then docs/guide/dead-node.md."""
+
+import json
+import time
+
+import pytest
+from playwright.sync_api import expect
+
+from lab.cluster import wait_writable
+from lab.storage.shared import share
+from lab.waiting import wait_for
+from tests.lab.containers.support_running_containers import Ct, prepare_node
+from tests.lab.guide import PAGES, perform, read_guide
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.ha.support_health import sh
+from tests.lab.replication.support_replication import wait_for_replica
+from tests.lab.web.support_web import Person, browser_in
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
+
+VM = "--kvm 0 --memory 32 --vga none --freeze 1"
+WARNINGS = (
+    f"{NODE_FAILURE}|replication job error|confirmed that node|(node|guest)recover|guest 201: |qmstart:201"
+    "|space of storage|vm:205"
+)
+DISK = "/var/lib/vz/images/{0}/vm-{0}-disk-0.raw".format
+RECOVER = "pvecm node recover n3 --confirm-off 1"
+COUNT_ROWS = """
+import sqlite3
+db = sqlite3.connect("file:/var/lib/pve-cluster/history.db?mode=ro", uri=True)
+print([db.execute(f"SELECT count(*) FROM {table}").fetchone() for table in ("revisions", "changes")])
+"""
+GUESTS = f"""
+touch /var/lib/vz/template/iso/only-here.iso; ip link add vmbr7 type bridge
+qm create 200 {VM} --scsi0 nas:0.001 --ide2 local:iso/only-here.iso,media=cdrom --start 1
+qm create 201 {VM} --scsi0 local:0.0009765625; pvesr create-local-job 201-0 n2 --schedule 2099-01-01
+qm create 202 {VM} --scsi0 local:0.001 --scsi1 nas:0.001 --ide2 nas:cloudinit --protection 1
+qm create 203 {VM} --net0 virtio,bridge=vmbr7 --onboot 1
+qm create 204 {VM} --scsi0 local:0.001
+mkdir -p /etc/pve/firewall; printf '[RULES]\\nIN ACCEPT\\n' > /etc/pve/firewall/202.fw
+echo saved | dd of={DISK(202)} conv=notrunc
+vzdump 202 300 --storage nas --mode stop; pvesr run --id 201-0; pvesr disable 201-0
+echo later | dd of={DISK(202)} conv=notrunc
+echo later | dd of=/mnt/nas/images/202/vm-202-disk-0.raw conv=notrunc
+qm set 202 --name renamed; sed -i s/ACCEPT/DROP/ /etc/pve/firewall/202.fw
+qm resize 201 scsi0 3M; qm set 201 --scsi1 local:0.001; qm set 201 --delete scsi1; sync
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories, tmp_path_factory):
+    with laboratories.cluster(nodes=4, members=3, token=None) as lab:
+        share(tmp_path_factory.mktemp("nas"), lab.nodes, "/mnt/nas", lasting=True)
+        for node in lab.nodes:
+            node.systemctl("disable", "--now", "pve-health")
+        prepare_node(lab.node("n3"))
+        sh(lab.node("n1"), "pvesm add dir nas --path /mnt/nas --content images,rootdir,backup --shared 1")
+        sh(lab.node("n1"), "pvesm set local --content images,rootdir,vztmpl,iso")
+        yield lab
+
+
+def kill_n3(lab):
+    lab.node("n3").power_cut()
+    for node in lab.nodes[:2]:
+        wait_for(
+            lambda node=node: '"online": 0' in node.read_file("/etc/pve/.members"),
+            timeout=90,
+            what="n3 to leave",
+        )
+        wait_writable(node)
+
+
+def check_refusals(n1):
+    def api(method, path):
+        header = f"'Authorization: PVEAPIToken=root@pam!t={secret}'"
+        return sh(
+            n1, f"curl -ski -X {method} -H {header} -d from-backup=1 https://localhost:8006/api2/json{path}"
+        )
+
+    secret = json.loads(sh(n1, "pveum user token add root@pam t --privsep 0 --output-format json"))["value"]
+    assert "only root@pam" in api("POST", "/nodes/n3/recover")
+    assert "--confirm-off 1" in sh(n1, "pvecm node recover n3", fails=True)
+    assert "so it is not off" in sh(n1, "pvecm node recover n2 --confirm-off 1", fails=True)
+
+
+def check_restore(n1):
+    """A failed restore and an interrupted one leave the guest as it was."""
+    name = sh(n1, "cd /mnt/nas/dump; ls *-202-*.vma").strip()
+    path, restore = f"/mnt/nas/dump/{name}", f"{RECOVER} --target n1 --vmid 202 --archive nas:backup/{name}"
+    state = "cat /etc/pve/nodes/n3/qemu-server/202.conf; ls /mnt/nas/images/202"
+    before = sh(n1, state)
+    assert "back on n3" in sh(n1, f"cp {path} whole; truncate -s -512 {path}; {restore}", fails=True)
+    assert sh(n1, state) == before
+    sh(
+        n1,
+        f"""cp whole {path}
+        flock /var/lock/pve-manager/pve-migrate-202 sleep 300 > /dev/null 2>&1 & holder=$!
+        {restore} & command=$!
+        until test -e /etc/pve/local/qemu-server/202.conf; do kill -0 $command; sleep 0.2; done; sleep 3
+        kill -9 $((0x$(grep -m1 'guestrecover:202:root@pam: 0' /var/log/pve/tasks/active | cut -d: -f3)))
+        pkill -P $holder; wait; grep 'lock: create' /etc/pve/local/qemu-server/202.conf""",
+    )
+    assert "back on n3" in sh(n1, restore)
+    config = sh(n1, "qm config 202; cat /etc/pve/firewall/202.fw")
+    for text in ("name: renamed", "protection: 1", "unused0: nas:202/vm-202-disk-0.raw", "cloudinit", "DROP"):
+        assert text in config
+    assert sh(n1, f"head -qn1 {DISK(202)} /mnt/nas/images/202/vm-202-disk-0.raw") == "saved\nlater\n"
+
+
+def test_history_does_not_grow_while_a_protected_guest_is_idle(lab, allow_warnings):
+    allow_warnings(WARNINGS)
+    n1, n2, n3, _ = lab.nodes
+    sh(n3, f"qm create 205 {VM} --scsi0 local:0.001 --start 1; systemctl start pve-health")
+    sh(n3, "pvesr create-local-job 205-0 n2 --schedule '*:*:0/20'; ha-manager add vm:205")
+    wait_for(lambda: "(n3, started)" in sh(n1, "ha-manager status"), timeout=300, period=3, what="HA")
+    counts = []
+    for _ in range(5):
+        wait_for_replica(n3, 205, n2, after=time.time())
+        counts.append(n1.python(COUNT_ROWS))
+    sh(n3, "pvesr update 205-0 --schedule 2099-01-01; systemctl stop pve-health")
+    assert counts[1] == counts[-1]
+
+
+def test_hard_cases_and_the_return_of_the_node(lab, allow_warnings):
+    allow_warnings(WARNINGS)
+    n1, n2, n3, _ = lab.nodes
+    container = Ct(n3, 300).create("--mp0", "nas:0.02,mp=/data", "--start", "1")
+    container.sh("echo saved > /file")
+    sh(n3, f"mkdir -p /var/lib/vz/template/iso; {GUESTS}")
+    container.sh("echo later | tee /file > /data/file; sync")
+    kill_n3(lab)
+    check_refusals(n1)
+
+    sh(n2, "mv /etc/pve/nodes/n3/qemu-server/201.conf /etc/pve/local/qemu-server/; qm start 201")
+    assert sh(n2, f"stat -c %s {DISK(201)}") == f"{3 << 20}\n"
+    assert "unused0" not in sh(n2, "qm config 201")
+
+    output = sh(n1, f"{RECOVER} --from-backup 1 --target n2", fails=True)
+    for text in ("VM 200: running on n2", "shared storage are newer", "vmbr7", "guest 202, 203, 204\n"):
+        assert text in output
+    assert "VM 205: moved by HA" in output
+    assert Ct(n2, 300).sh("cat /file /data/file") == "saved\nlater"
+    assert "removed 'onboot'" in sh(n1, f"{RECOVER} --vmid 203 --start 0")
+    check_restore(n1)
+
+    n3.power_on()
+    wait_writable(n3)
+    assert sh(n3, f"ls /etc/pve/local/qemu-server; head -n1 {DISK(202)}") == "204.conf\nlater\n"
+    lost = sh(n3, "pvesr lost; qm destroy 204")
+    assert all(f"vm-{vmid}-disk-0" in lost for vmid in (201, 202, 300))
+    sh(n2, "pvesr enable 201-0; pvesr run --id 201-0; pvesr delete 201-0 --force 1")
+    sh(n2, "ha-manager remove vm:205; pvesr delete 205-0 --force 1")
+
+
+def test_guide_and_web_interface(lab, allow_warnings, tmp_path):
+    allow_warnings(WARNINGS)
+    n1, n2, n3, _ = lab.nodes
+    for vmid, name, storage in ((100, "web", "nas"), (101, "db", "local"), (102, "wiki", "local")):
+        sh(n3, f"qm create {vmid} {VM} --name {name} --scsi0 {storage}:0.001 --onboot 1")
+    sh(n3, f"echo data | dd of={DISK(101)} conv=notrunc; pvesr create-local-job 101-0 n2")
+    sh(n3, "vzdump 102 --storage nas")
+    wait_for_replica(n3, 101, n2)
+    kill_n3(lab)
+    with browser_in(lab, tmp_path) as browser:
+        (admin := Person(browser, n1)).open()
+        admin.log_in()
+        admin.page.get_by_role("tree").get_by_text("n3", exact=True).click()
+        admin.page.get_by_role("button", name="Recover guests").click()
+        admin.page.get_by_label("Only show the plan").uncheck()
+        expect(admin.page.get_by_role("button", name="Recover", exact=True)).to_be_disabled()
+        assert admin.barriers() == []
+        admin.page.get_by_label("Only show the plan").check()
+        admin.page.get_by_role("button", name="Show plan").click()
+        expect(admin.page.get_by_role("dialog")).to_contain_text("2 of 3 guest(s)", timeout=180_000)
+    list(perform(lab, read_guide(PAGES / "dead-node.md")))
+    assert sh(n2, f"head -n1 {DISK(101)}") == "data\n"
