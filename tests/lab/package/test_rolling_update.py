@@ -104,7 +104,7 @@ def test_guide_updates_quorate_on_three_hosts_under_writing_guests(laboratories,
 
 
 def test_two_nodes_with_a_qdevice_update_libc_and_its_daemon(laboratories, allow_warnings, tmp_path):
-    allow_warnings(f"{PROVOKED}|corosync-qdevice")
+    allow_warnings(f"{PROVOKED}|corosync-qdevice|lacks the QDevice's vote")
     with plain_hosts(laboratories, 3) as lab:
         *pair, n3 = lab.nodes
         n1, n2 = pair

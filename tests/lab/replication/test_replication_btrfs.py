@@ -272,7 +272,7 @@ def test_replica_volume_that_is_freed_during_a_run_is_not_recorded(nodes):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("vmid", "storage"), [(140, "btrfs"), (141, "local")])
+@pytest.mark.parametrize(("vmid", "storage"), [(143, "btrfs"), (144, "local")])
 def test_job_of_a_new_guest_keeps_the_replica_of_a_former_one(nodes, vmid, storage):
     n1, n2 = nodes
     disks = [f"{storage}:{vmid}/vm-{vmid}-disk-{number}.raw" for number in (0, 1)]

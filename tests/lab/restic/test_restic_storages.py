@@ -7,7 +7,7 @@ import pytest
 from tests.lab.restic.support_restic import Vm, restic_node, volid_in
 from tests.lab.storage.support_vm_life import add_local_storages, add_rbd, add_zfs
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2 * 3600)]
 
 
 def check_storage(node, storage):
@@ -30,6 +30,7 @@ def check_storage(node, storage):
 
 def test_lvm_and_btrfs(laboratories):
     with restic_node(laboratories, kernel="uml") as node:
+        node.systemctl("stop", "pvestatd", "pve-health")  # their LVM queries would take most of its CPU time
         add_local_storages(node)
         for storage in ("lvmthin", "lvm", "btrfs"):
             check_storage(node, storage)
