@@ -72,12 +72,12 @@ def kill_n3(lab):
 
 def check_refusals(n1):
     def api(method, path):
-        header = f"'Authorization: PVEAPIToken=root@pam!t={secret}'"
+        header = f"'Authorization: PVEAPIToken=root@pam!ci={secret}'"
         return sh(
             n1, f"curl -ski -X {method} -H {header} -d from-backup=1 https://localhost:8006/api2/json{path}"
         )
 
-    secret = json.loads(sh(n1, "pveum user token add root@pam t --privsep 0 --output-format json"))["value"]
+    secret = json.loads(sh(n1, "pveum user token add root@pam ci --privsep 0 --output-format json"))["value"]
     assert "only root@pam" in api("POST", "/nodes/n3/recover")
     assert "--confirm-off 1" in sh(n1, "pvecm node recover n3", fails=True)
     assert "so it is not off" in sh(n1, "pvecm node recover n2 --confirm-off 1", fails=True)
@@ -113,6 +113,8 @@ def test_history_does_not_grow_while_a_protected_guest_is_idle(lab, allow_warnin
     sh(n3, f"qm create 205 {VM} --scsi0 local:0.001 --start 1; systemctl start pve-health")
     sh(n3, "pvesr create-local-job 205-0 n2 --schedule '*:*:0/20'; ha-manager add vm:205")
     wait_for(lambda: "(n3, started)" in sh(n1, "ha-manager status"), timeout=300, period=3, what="HA")
+    identity = "/etc/pve/backup-status/205.origin"  # gets the new guest's traits, once
+    wait_for(lambda: "qemu" in n1.read_file(identity), timeout=300, period=3, what="its identity")
     counts = []
     for _ in range(5):
         wait_for_replica(n3, 205, n2, after=time.time())
