@@ -7,6 +7,7 @@ import os
 import shlex
 import zlib
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from lab.errors import LabError
@@ -73,11 +74,25 @@ class UmlBackend(MachineBackend):
         for number, (tap, address) in enumerate(nics.items()):
             argv += [f"vec{number}:transport=tap,ifname={tap},mac={address},gro=1"]  # taps pass GSO frames
         # Each system call in the node switches between two processes, which is much cheaper on one CPU
-        cpus = sorted(os.sched_getaffinity(0))
-        cpu = cpus[(zlib.crc32(self.record.dir.name.encode()) + node_number(self.node)) % len(cpus)]
+        cpu = _emptiest_cpu(self.record.dir, node_number(self.node))
         return (
             f"mount -t tmpfs -o size={2 * self.memory}m tmpfs /dev/shm\n"  # backs the node's memory
             "export TMPDIR=/dev/shm LD_PRELOAD=$PWD/shim.so\n"
             # To reboot, UML executes its argv[0] again. That must fail: the lab counts and prepares boots.
             f"exec taskset -c {cpu} bash -c 'exec -a /dev/null/linux \"$@\"' bash {shlex.join(argv)}"
         )
+
+
+def _emptiest_cpu(lab: Path, number: int) -> int:
+    """Spread a lab's nodes over the CPUs, starting at the one with the fewest kernels of other labs."""
+    kernels: dict[int, set[bytes]] = {cpu: set() for cpu in os.sched_getaffinity(0)}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            argv = (process / "cmdline").read_bytes()
+            if argv.startswith(b"/dev/null/linux\0") and bytes(lab) + b"/" not in argv:
+                for cpu in os.sched_getaffinity(int(process.name)) & kernels.keys():
+                    kernels[cpu].add(argv)
+    ranked = sorted(
+        kernels, key=lambda cpu: (len(kernels[cpu]), (cpu + zlib.crc32(bytes(lab))) % len(kernels))
+    )
+    return ranked[(number - 1) % len(ranked)]
