@@ -37,7 +37,7 @@ class Splits:
         self._lab, self._rng, self._values = lab, random.Random(seed), itertools.count()
         self.dropped = 0
         for node in lab.nodes:
-            node.systemctl("mask", "--now", *OTHER_UNITS)
+            node.systemctl("disable", "--now", *OTHER_UNITS)
         sh(lab.nodes[0], f"mkdir /etc/pve/{TOP}")
 
     def play(self, fault):
@@ -83,7 +83,9 @@ class Splits:
         """Return the contents after some random changes. Each value is written only once."""
         after, script = dict(before), ["cd /etc/pve"]
         for path in self._rng.choices(PATHS, k=8):
-            if path in before and path in after and self._rng.random() < 0.3:
+            if path in before and path not in after:
+                continue  # a file that both sides delete and one recreates is new, and no conflict
+            if path in before and self._rng.random() < 0.3:
                 del after[path]
                 script.append(f"rm {path}")
             else:
