@@ -37,7 +37,7 @@ class Splits:
         self._lab, self._rng, self._values = lab, random.Random(seed), itertools.count()
         self.dropped = 0
         for node in lab.nodes:
-            node.systemctl("disable", "--now", *OTHER_UNITS)
+            node.systemctl("stop", *{*OTHER_UNITS} - {"pve-guests"})
         sh(lab.nodes[0], f"mkdir /etc/pve/{TOP}")
 
     def play(self, fault):

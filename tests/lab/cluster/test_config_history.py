@@ -124,7 +124,8 @@ def test_vm_whose_id_another_node_owns_is_reported(lab):
     sh(n2, f"qm create 202 {VM} --start 1; mv /etc/pve/nodes/n{{2,1}}/qemu-server/202.conf")
     found = troubles(n2)["GUEST_VANISHED"]
     assert "the config with its ID is on n1" in found["evidence"]
-    assert (stop := "qm stop 202 --migratedfrom n1") in str(found)
+    stop = "qm stop 202 --migratedfrom n1"
+    assert stop in str(found)
     sh(n2, f"{stop}; mv /etc/pve/nodes/n{{1,2}}/qemu-server/202.conf; qm destroy 202")
 
 
