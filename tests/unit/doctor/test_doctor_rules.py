@@ -284,7 +284,7 @@ TABLE = {
     "a member without certificate": (
         changed(has_certificate=False),
         Kind.HALF_JOINED,
-        "n1 has no certificate",
+        "n1 is a member, but has no certificate",
         "pvecm updatecerts --force",
     ),
     "a member without a name": (
