@@ -33,14 +33,10 @@ def notify(
         host.node, socket.getfqdn(), options, outcomes, error, warnings, has_postponed=has_postponed
     )
     mailto, has_failed = direct_recipients(options), event.severity is Severity.ERROR
-
-    def warn(problem: str) -> None:
-        host.out.line(f"WARN: {problem}")  # the task's status stays that of the backups
-
     if mailto is None:
-        send_detached(host.settings, event, warn=warn)
+        send_detached(host.settings, event)
     elif mailto and (options["mailnotification"] == "always" or has_failed):
-        send_detached(host.settings, event, mailto=mailto, warn=warn)
+        send_detached(host.settings, event, mailto=mailto)
     if has_failed and host.cfs.mounted():
         from quorate.notify.reach import Reach  # loads the mail libraries
 
