@@ -12,6 +12,7 @@ from quorate.backup.guest_backup import Outcome
 from quorate.backup.log import format_duration, format_size
 from quorate.backup.options import Options
 from quorate.cfs.client import CfsError
+from quorate.config.notifications import FILE as NOTIFICATIONS
 from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
 
@@ -33,10 +34,15 @@ def notify(
         host.node, socket.getfqdn(), options, outcomes, error, warnings, has_postponed=has_postponed
     )
     mailto, has_failed = direct_recipients(options), event.severity is Severity.ERROR
+
+    def warn(problem: str) -> None:
+        host.out.line(f"WARN: {problem}")  # the task's status stays that of the backups
+
     if mailto is None:
-        send_detached(host.settings, event)
+        # The built-in target alone fails on every node without an MTA, which is health's to report
+        send_detached(host.settings, event, warn=warn if host.cfs.exists(NOTIFICATIONS) else None)
     elif mailto and (options["mailnotification"] == "always" or has_failed):
-        send_detached(host.settings, event, mailto=mailto)
+        send_detached(host.settings, event, mailto=mailto, warn=warn)
     if has_failed and host.cfs.mounted():
         from quorate.notify.reach import Reach  # loads the mail libraries
 

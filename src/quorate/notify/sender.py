@@ -14,6 +14,7 @@ import syslog
 import threading
 import traceback
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -106,6 +107,11 @@ def main() -> None:
             Cfs(settings).log(line, tag=LOG_TAG, priority=syslog.LOG_ERR)
         except CfsError as err:
             syslog.syslog(syslog.LOG_ERR, str(err))
+        if request.get("reports"):
+            # Without the cause, which may name a target's address: a guest's user can read the task's log
+            summary = problem.partition(":")[0]
+            with suppress(BrokenPipeError):
+                os.write(sys.stdout.fileno(), f"{summary}: see the cluster log\n".encode(errors="replace"))
 
 
 def _limited_search(regex: re.Pattern[str], text: str) -> object:

@@ -106,7 +106,7 @@ def world(api, monkeypatch):
     )
     monkeypatch.setattr(sources, "load_source", lambda _host, _kind, vmid: Source(subject, vmid))
     monkeypatch.setattr(
-        report, "send_detached", lambda _, event, mailto=(): subject.events.append((event, mailto))
+        report, "send_detached", lambda _, event, mailto=(), warn=None: subject.events.append((event, mailto))
     )
     monkeypatch.setattr(report.socket, "getfqdn", lambda: "n1.example.org")
     return subject

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from lab.waiting import wait_for
-from quorate.backup import journal, status
+from quorate.backup import journal, report, status
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
 from quorate.base.lock import file_lock
@@ -74,6 +74,15 @@ def test_backup_writes_archive_checksum_notes_and_log_then_prunes(world, capsys)
     ((event, mailto),) = world.events
     assert (event.title, mailto) == ("vzdump backup status (n1.example.org): backup successful", ())
     assert journal.entries(world.api.settings) == []
+
+
+@pytest.mark.parametrize("is_configured", [True, False])
+def test_log_warns_of_unreachable_targets_once_any_are_configured(world, monkeypatch, capsys, is_configured):
+    if is_configured:
+        (world.mount / "notifications.cfg").write_text("webhook: chat\n\tmethod post\n\turl http://chat/\n")
+    monkeypatch.setattr(report, "send_detached", lambda _, event, warn: warn and warn("not delivered"))
+    world.back_up(vmid="100")
+    assert ("WARN: not delivered" in capsys.readouterr().out) == is_configured
 
 
 def test_failed_guest_prunes_nothing_leaves_only_its_log_and_the_job_goes_on(world):

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -115,3 +116,22 @@ def test_mailto_bypasses_the_matchers(settings, serve):
 def test_unmounted_file_system_is_reported(settings):
     (settings.mountpoint / "local").unlink()
     assert "is not mounted" in sender.send(settings, EVENT)[0]
+
+
+def test_caller_learns_of_a_refusing_target_but_not_its_address(settings, serve):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        configure(settings, {"chat": f"http://127.0.0.1:{closed.getsockname()[1]}/", "good": serve(Http).url})
+        send_detached(settings, EVENT, warn=(warnings := []).append)
+    assert warnings == ["could not notify via target 'chat': see the cluster log"]
+    wait_until_reaped()
+
+
+def test_caller_stops_waiting_for_a_slow_target(settings, serve, monkeypatch):
+    configure(settings, {"slow": (slow := serve(Trickle)).url})
+    monkeypatch.setattr(detached, "REPORT_TIMEOUT", 0.1)
+    send_detached(settings, EVENT, warn=(warnings := []).append)
+    assert "still being sent" in warnings[0]
+    wait_for(lambda: slow.received, timeout=60, what="the request")
+    slow.closing.set()
+    wait_until_reaped()
