@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final
 
@@ -23,13 +23,13 @@ from quorate.corosync.conf import parse
 from quorate.corosync.config_check import refusal
 from quorate.firewall import files as firewall_files
 from quorate.history.edits import Edit
+from quorate.history.grants import access_given
 from quorate.history.merging import merge
 from quorate.history.outcome import Outcome, changed_again, outcome
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.revisions.database import HistoryError
 
-CREDENTIALS: Final = ("priv/shadow.cfg", "priv/token.cfg", "priv/tfa.cfg", "priv/authorized_keys")
 _VERSION: Final = re.compile(rb"config_version:\s*\d+")
 _FAULTS: Final[dict[str, Callable[[str], Sequence[object]]]] = {
     USERS: lambda text: parse_user_config(text)[1],
@@ -72,31 +72,6 @@ def read_file(host: Host, path: str) -> bytes | None:
     with raising(HistoryError, OSError), suppress(FileNotFoundError):
         return (host.cfs.root / path).read_bytes()
     return None
-
-
-def access_given(edit: Edit) -> list[str]:
-    if edit.path == USERS:
-        return sorted(
-            {*_grants(edit.target)} - {*_grants(edit.source)}, key=lambda each: (each[:4] != "user", each)
-        )
-    old, new = ({*(each or b"").splitlines()} for each in (edit.source, edit.target))
-    return [f"earlier credentials in {edit.path}"] if edit.path in CREDENTIALS and new - old else []
-
-
-def _grants(content: bytes | None) -> Iterator[str]:
-    config = parse_user_config(decode(content or b""))[0]
-    for name, user in config.users.items():
-        if user.enable:
-            yield f"user {name}" + (f" (expire={user.expire})" if user.expire else "")
-    yield from (f"token {name}" for name in config.tokens)
-    yield from (f"{user} in group {name}" for name, group in config.groups.items() for user in group.users)
-    yield from (
-        f"{each} in pool {name}" for name, pool in config.pools.items() for each in pool.vms | pool.storage
-    )
-    yield from (f"{each} in role {name}" for name, privileges in config.roles.items() for each in privileges)
-    for path, entry in config.acl.items():
-        for who, roles in (entry.users | entry.groups | entry.tokens).items():
-            yield from (f"{who} as {role} on {path}" for role in roles if role != "NoAccess")
 
 
 def _without_deleted_subjects(current: bytes, merged: bytes) -> bytes:

@@ -17,7 +17,7 @@ from quorate.config.lines import decode, encode
 from quorate.guests.core.lifecycle import INTERRUPTED
 from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
-from quorate.history.files import access_given
+from quorate.history.grants import access_given
 from quorate.history.listing import is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.undo import Applier, from_json, to_json

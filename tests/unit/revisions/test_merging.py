@@ -7,7 +7,8 @@ import pytest
 from quorate.access.users import parse_user_config
 from quorate.cfs.client import Guest
 from quorate.history.edits import Edit, difference
-from quorate.history.files import access_given, apply_to_file
+from quorate.history.files import apply_to_file
+from quorate.history.grants import access_given
 from quorate.history.guest_configs import apply_to_guest
 from quorate.history.merging import merge
 
@@ -118,3 +119,27 @@ def test_only_root_restores_an_overwritten_config_as_a_whole(now, is_root):
     host, edit = SimpleNamespace(node="n1", cfs=cfs), Edit(VM, now, text("meta: ctime=1|[s]|snaptime: 1"))
     result = apply_to_guest(host, edit, pytest.fail, dry_run=True, is_root=is_root)
     assert bool(result["conflicts"]) != is_root
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ("acl:1:/vms/1:a@pve:NoAccess:", "", ["a@pve loses NoAccess on /vms/1"]),
+        ("acl:1:/vms:a@pve:NoAccess:", "acl:0:/vms:a@pve:NoAccess:", ["a@pve loses NoAccess below /vms"]),
+        ("acl:0:/vms:a@pve:PVEAdmin:", "acl:1:/vms:a@pve:PVEAdmin:", ["a@pve as PVEAdmin below /vms"]),
+        ("token:a@pve!ci:0:1::", "token:a@pve!ci:0:0::", ["token a@pve!ci without privilege separation"]),
+        ("token:a@pve!ci:5:1::", "token:a@pve!ci:0:1::", ["token a@pve!ci"]),
+        ("token:a@pve!ci:5:1::", "token:a@pve!ci:9:1::", ["token a@pve!ci (expire=9)"]),
+    ],
+)
+def test_lifted_restriction_gives_access_and_an_added_one_does_not(before, after, expected):
+    narrow, wide = (text(f"user:a@pve:1:0::::::|{each}") for each in (before, after))
+    assert access_given(Edit("user.cfg", narrow, wide)) == expected
+    assert access_given(Edit("user.cfg", wide, narrow)) == []
+
+
+def test_leaving_a_denied_group_gives_access_unless_the_user_is_deleted():
+    before = text("user:a@pve:1:0::::::|group:g:a@pve::|acl:1:/vms/1:@g:NoAccess:")
+    after = before.replace(b"g:a@pve", b"g:")
+    assert access_given(Edit("user.cfg", before, after)) == ["a@pve loses NoAccess on /vms/1"]
+    assert access_given(Edit("user.cfg", before, b"")) == []

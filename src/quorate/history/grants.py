@@ -1,0 +1,87 @@
+"""Describes the access that an edit of the users or their credentials gives. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from quorate.access.store import USERS
+from quorate.access.users import Token, User, UserConfig, parse_user_config
+from quorate.config.lines import decode
+from quorate.history.edits import Edit
+
+CREDENTIALS: Final = ("priv/shadow.cfg", "priv/token.cfg", "priv/tfa.cfg", "priv/authorized_keys")
+_DENIAL: Final = "NoAccess"
+
+
+def access_given(edit: Edit) -> list[str]:
+    """List users first. A restriction that is lifted gives access too."""
+    if edit.path != USERS:
+        before, after = ({*(each or b"").splitlines()} for each in (edit.source, edit.target))
+        is_given = edit.path in CREDENTIALS and after - before
+        return [f"earlier credentials in {edit.path}"] if is_given else []
+    old, new = (parse_user_config(decode(each or b""))[0] for each in (edit.source, edit.target))
+    granted, denied = _rules(new) - _rules(old), _denials(old) - _denials(new)
+    return [
+        *_extended("user", *({n: u for n, u in each.users.items() if u.enable} for each in (old, new))),
+        *sorted(
+            {
+                *_extended("token", old.tokens, new.tokens),
+                *({*_memberships(new)} - {*_memberships(old)}),
+                *(f"{who} as {role} {where}" for who, role, where in _widest(granted) if role != _DENIAL),
+                *(
+                    f"{who} loses {role} {where}"
+                    for who, role, where in _widest(denied)
+                    if who in new.users or who in new.tokens
+                ),
+            }
+        ),
+    ]
+
+
+def _extended(kind: str, old: Mapping[str, User | Token], new: Mapping[str, User | Token]) -> Iterator[str]:
+    """Yield the accounts that are new, or valid for longer."""
+    for name, account in sorted(new.items()):
+        if name not in old or (account.expire or math.inf) > (old[name].expire or math.inf):
+            yield f"{kind} {name}" + (f" (expire={account.expire})" if account.expire else "")
+
+
+def _memberships(config: UserConfig) -> Iterator[str]:
+    for name, token in config.tokens.items():
+        if not token.privsep:
+            yield f"token {name} without privilege separation"
+    for name, group in config.groups.items():
+        yield from (f"{user} in group {name}" for user in group.users)
+    for name, pool in config.pools.items():
+        yield from (f"{each} in pool {name}" for each in pool.vms | pool.storage)
+    for name, privileges in config.roles.items():
+        yield from (f"{each} in role {name}" for each in privileges)
+
+
+def _rules(config: UserConfig) -> set[tuple[str, str, str]]:
+    """Return each subject and role with ``on PATH``, and with ``below PATH`` if it propagates."""
+    return {
+        (who, role, f"{reach} {path}")
+        for path, entry in config.acl.items()
+        for who, roles in (entry.users | entry.groups | entry.tokens).items()
+        for role, propagates in roles.items()
+        for reach in ("on", "below")[: 1 + propagates]
+    }
+
+
+def _denials(config: UserConfig) -> set[tuple[str, str, str]]:
+    """Return the rules with NoAccess, those of a group for each of its members."""
+    return {
+        (member, role, where)
+        for who, role, where in _rules(config)
+        if role == _DENIAL
+        for member in (config.groups[who].users if who in config.groups else (who,))
+    }
+
+
+def _widest(rules: set[tuple[str, str, str]]) -> Iterator[tuple[str, str, str]]:
+    """Name a propagating rule once."""
+    for who, role, where in rules:
+        if not where.startswith("below") or (who, role, where.replace("below", "on", 1)) not in rules:
+            yield who, role, where
