@@ -21,6 +21,8 @@ def next_step(rng, world, durations, last=None):
         return _aimed_fault(rng, world, worked_on[0])
     if (due := list(repairs(world))) and rng.random() < 0.7:
         return rng.choice(due)
+    if (stranded := _stranded(world)) and rng.random() < 0.5:
+        return Step("node-recover", (rng.choice(stranded),))
     if (ends := list(healing(world))) and rng.random() < HEALING_RATE:
         return rng.choice(ends)
     if (others := list(_bystander_steps(world))) and rng.random() < BYSTANDER_RATE:
@@ -33,6 +35,15 @@ def next_step(rng, world, durations, last=None):
         how = rng.choice(["stop", "stop", "kill", "kill", *["power"] * (not world.down)])
         return step._replace(interrupt=how, delay=round(durations[step.name] * rng.uniform(0.4, 1), 2))
     return step
+
+
+def _stranded(world):
+    untried = world.guests.keys() - world.recovered - world.doomed if world.is_off else ()
+    return [
+        vmid
+        for vmid, seen in world.view.guests.items()
+        if vmid in untried and seen.node == world.down and not (seen.requested or seen.lock)
+    ]
 
 
 def reachable(world):

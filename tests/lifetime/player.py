@@ -245,6 +245,7 @@ class Player:
 
     def _isolate(self, node):
         self._fail(node)
+        self.world.is_off = False
         self.lab.cut(node)
 
     def _shutdown(self, name):

@@ -30,6 +30,8 @@ class World:
     """Unused disks that a killed copy has left."""
     recovered: set = field(default_factory=set)
     """The guests that the admin has recovered from the failed node without HA."""
+    is_off: bool = False
+    """The failed node is certain to be off."""
     accepted: set = field(default_factory=set)
     down: str = ""
     is_planned: bool = False
@@ -49,6 +51,7 @@ class World:
         return next(vmid for vmid in map(str, itertools.count(100 if vm else 200)) if vmid not in taken)
 
     def fail(self, node, *, planned=False):
+        self.is_off = True
         self.down, self.is_planned, self.before_failure = node, planned, self.view
         self.accepted.clear()
         self.recovered.clear()
