@@ -129,6 +129,27 @@ VM_STARTS, CT_STARTS = (
 )
 HISTORY_SMALL = Line("history, 10,000", "ms", None, scale=1e3)
 HISTORY_LARGE = Line("history, 1,000,000", "ms", Goal(2, Basis.LINE, line=HISTORY_SMALL.name), scale=1e3)
+HISTORY_BASELINE = "366af232"
+_WRITES = (
+    *("create_1k", "overwrite_1k", "unlink"),  # in this order: they share their files
+    *("atomic_replace_1k", "mkdir_rmdir", "create_threads", "write_512k"),
+)
+HISTORY_WRITES = {
+    name: (
+        Line(f"{name}, 0.4", "1/s", None, scale=0),
+        Line(f"{name}, recorded", "1/s", Goal(0.9, Basis.LINE, Better.HIGHER, f"{name}, 0.4"), scale=0),
+    )
+    for name in _WRITES
+}
+HISTORY_MEMORY = Line("history, added RSS", "MiB", Goal(15))
+HA_RECOVERIES = {
+    1000: (Line("250 of 1,000, round", "s", None, scale=1), Line("250 of 1,000, all", "s", None, scale=1)),
+    10_000: (
+        Line("250 of 10,000, round", "s", Goal(5), scale=1),
+        Line("250 of 10,000, all", "s", Goal(2, Basis.LINE, line="250 of 1,000, all"), scale=1),
+    ),
+}
+"""By the cluster's guests: the master's longest round, and all its rounds together."""
 UPDATE_BY_HAND = Line("update by hand", "s", None)
 UPDATE_NODE = Line("rolling update, node", "s", Goal(1.2, Basis.LINE, line=UPDATE_BY_HAND.name))
 UPDATE_PLAN = Line("plan 5,000 VMs, CPU", "s", Goal(2))
@@ -370,7 +391,8 @@ ONCE = (
     *BOOT_NOW,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT, START_CHECKS, START_CHECK_INTERVAL, *VM_STARTS, *CT_STARTS),
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
-    *(SYNC_SMALL, SYNC_LARGE, HISTORY_SMALL, HISTORY_LARGE),
+    *(SYNC_SMALL, SYNC_LARGE, HISTORY_SMALL, HISTORY_LARGE, HISTORY_MEMORY),
+    *(line for pair in (*HISTORY_WRITES.values(), *HA_RECOVERIES.values()) for line in pair),
     *BACKUPS,
     *RESTIC,
     *(line for group in REPOSITORY.values() for line in group),
