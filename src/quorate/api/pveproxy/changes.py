@@ -7,6 +7,7 @@ from dataclasses import field
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.cfs import inactive_storages
 from quorate.ipc.shared import Changes
 from quorate.schema.permissions import ALL, Check, Rule
 
@@ -29,10 +30,12 @@ TOPICS: Final[dict[str, Rule]] = {
 filtered as always."""
 
 _TASK_KEY: Final = "tasklist"
+_RESOURCE_KEYS: Final = (inactive_storages.KEY, "running-vms", "running-cts")
+"""The nodes' keys that show in the list of resources. Others, such as health reports, change all the time."""
 _ACCESS_PATHS: Final = frozenset(
     {"user.cfg", "domains.cfg", "priv/tfa.cfg", "priv/token.cfg", "priv/shadow.cfg"}
 )
-_RESOURCE_PATHS: Final = frozenset({"storage.cfg", "user.cfg"})
+_RESOURCE_PATHS: Final = frozenset({"storage.cfg", "user.cfg", "ha/resources.cfg"})
 _STATUS_PATHS: Final = frozenset({"corosync.conf"})
 
 
@@ -96,7 +99,7 @@ def compare(before: Snapshot, after: Snapshot) -> Change:
         earlier, later = old.status.get(node, {}), new.status.get(node, {})
         if earlier.get(_TASK_KEY) != later.get(_TASK_KEY):
             topics.add(TASKS)
-        if any(earlier.get(k) != later.get(k) for k in {*earlier, *later} - {_TASK_KEY}):
+        if any(earlier.get(k) != later.get(k) for k in _RESOURCE_KEYS):
             topics.add(RESOURCES)
     if before.newest != after.newest:
         topics.add(LOG)

@@ -16,6 +16,9 @@ from quorate.api.pveproxy import events
 from quorate.api.pveproxy.changes import EVERYTHING, TOPICS, Change, Snapshot, compare
 from quorate.api.pveproxy.events import Hub
 from quorate.api.pveproxy.tokens import TOKEN_SECONDS
+from quorate.cfs import inactive_storages
+from quorate.guests.lxc.run import reports
+from quorate.guests.qemu.run import running_guests
 from quorate.ipc.shared import Changes
 from quorate.schema import ApiError
 
@@ -45,7 +48,11 @@ def _snapshot(
         (_snapshot({"user.cfg": 2}), {"config", "access", "resources"}),
         (_snapshot({"corosync.conf": 2}), {"config", "status", "resources"}),
         (_snapshot(status={"n2": {"tasklist": 1}}), {"tasks"}),
-        (_snapshot(status={"n2": {"version-info": 1}}), {"resources"}),
+        (_snapshot(status={"n2": {inactive_storages.KEY: 1}}), {"resources"}),
+        (_snapshot(status={"n2": {running_guests.KEY: 1}}), {"resources"}),
+        (_snapshot({"ha/resources.cfg": 1}), {"config", "resources"}),
+        (_snapshot(status={"n2": {reports.KEY: 1}}), {"resources"}),
+        (_snapshot(status={"n2": {"kv/health": 1, "kv/quorate-history": 1}}), set()),
         (_snapshot(newest=(1, 2)), {"log"}),
         (_snapshot(starttime=2), set(TOPICS)),
         (Snapshot(), set(TOPICS)),
