@@ -23,6 +23,7 @@ from bench.compare import compare
 from bench.config_history import config_history
 from bench.firewall import firewall
 from bench.ha import ha
+from bench.ha_size import ha_size
 from bench.health import health
 from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
@@ -65,6 +66,7 @@ def run(arguments: argparse.Namespace) -> int:
         "migration",
         "nodes",
         "ha",
+        "ha-size",
         "storage",
         "commands",
         "boot",
@@ -89,6 +91,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("migration", lambda: migration(first, arguments.rounds, _say, only=arguments.only))
     if "ha" in parts:
         _try("ha", lambda: ha(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
+    if "ha-size" in parts:
+        _try("ha-size", lambda: ha_size(next(iter(figures.values())), arguments.rounds, _say))
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))

@@ -9,6 +9,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence, Set
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -57,6 +58,7 @@ class GuestFacts:
         self._host, self._node = host, host.node
         self._cfs = host.cfs
         self._guests_version: object = None
+        self._is_taking_over = False
         self._guests: dict[str, tuple[int, Guest]] = {}
         self._properties: dict[int, dict[str, str]] = {}
         self._cluster_version: object = None
@@ -69,6 +71,16 @@ class GuestFacts:
         self._checks: tuple[object, PublishedChecks] | None = None
         self._contents: dict[str, bytes] = {}
         self._blockers: dict[tuple[str, bool], tuple[object, Mapping[str, str]]] = {}
+
+    def begin_round(self) -> None:
+        self._is_taking_over = False
+
+    def note_takeover(self, sid: str, node: str) -> None:
+        """Keep the list of guests until `begin_round`, although each takeover changes its version."""
+        if sid in self._guests:
+            vmid, guest = self._guests[sid]
+            self._guests[sid], self._is_taking_over = (vmid, replace(guest, node=node)), True
+            self._contents.pop(sid, None)
 
     def load(self) -> Load:
         """Return the size and last measured use of all nodes and guests."""
@@ -106,7 +118,7 @@ class GuestFacts:
         replicas: dict[str, Sequence[str] | None] = {}
         holds = {}
         for each in replicas_of(self._cfs, vmid) if recovery else ():
-            risk = read_risk(self._cfs, vmid, each, time.time())
+            risk = read_risk(self._cfs, vmid, each, time.time(), guest)
             replicas[each.node] = None if risk.may_lack_disks else each.volumes
             if risk.hold is not None and each.node != guest.node:
                 holds[each.node] = risk.hold
@@ -181,12 +193,14 @@ class GuestFacts:
                 if each.node == node
             )
 
-    def startup_order(self) -> dict[str, StartupOrder]:
-        """Return the ``startup`` option of this node's guests that have a valid one."""
+    def startup_order(self, *, all_nodes: bool = False) -> dict[str, StartupOrder]:
+        """Return the ``startup`` option of the guests that have a valid one, by default on this node."""
         self._refresh_guests(self._cfs.changes())
         orders = {}
         for sid, (vmid, guest) in self._guests.items():
-            if guest.node == self._node and (text := self._properties.get(vmid, {}).get("startup")):
+            if (all_nodes or guest.node == self._node) and (
+                text := self._properties.get(vmid, {}).get("startup")
+            ):
                 try:
                     order, _, down = parse_startup(text)
                 except StartupError:
@@ -207,7 +221,7 @@ class GuestFacts:
 
     def _refresh_guests(self, changes: Changes) -> None:
         version = (changes.starttime, changes.vmlist)
-        if version == self._guests_version:
+        if version == self._guests_version or self._is_taking_over:
             return
         guests = self._cfs.guests_fresh()
         self._properties = self._cfs.guest_properties((*_SIZE_KEYS, "startup", "name", "hostname"))

@@ -124,6 +124,7 @@ class Preview:
             replace(outage, kind=kind),
             self.guests.start_doubts,
             may_be_ignored=bool(older - self.view.proxmox),
+            startup=self.guests.startup_order(all_nodes=True),
         )
 
     def warnings(self, forecast: Forecast) -> list[str]:

@@ -63,7 +63,7 @@ class Daemon:
                 self.stop_engine()
             self._has_news = False
             yield from self.poll()
-            started = self.clock.now
+            started = self.round_began = self.clock.now
             self.invariants.round_began(self)
             result = yield from self.drive(self.engine.round(self.node.monotonic()))
             if result.exited:
@@ -137,6 +137,9 @@ class Daemon:
         if self.kind == "lrm" and self.lease(effect.name).is_mine:
             self.invariants.protection_ends(self, "releases its lock")
         yield from self.lease(effect.name).release()
+
+    def ReadStartupOrder(self, _):
+        return {}
 
     def ReadLockAge(self, effect):
         copy = self.node.copy
@@ -225,9 +228,6 @@ class LrmDaemon(Daemon):
             return key[0] == "manager"
         services = self.view.manager.service_status.values()
         return any(each.target == key[1] and each.node == self.node.name for each in services)
-
-    def ReadStartupOrder(self, _):
-        return {}
 
     def WriteAgentStatus(self, effect):
         data = dump_agent_status(effect.status)
@@ -327,6 +327,9 @@ class CrmDaemon(Daemon):
         if effect.sid not in dict(config.states):
             raise EffectError(f"no such resource '{effect.sid}'")
         self.cluster.write(self.node, ("config",), config.with_state(effect.sid, "stopped"))
+
+    def ReadRoundTime(self, _):
+        return self.clock.now - self.round_began
 
     def TakeOverGuest(self, effect):
         for _ in range(2):  # the notes, then the rename

@@ -56,12 +56,13 @@ class Cluster(Preview):
         )
         self.votes = Votes(ballot, Count(total, total, needed or total // 2 + 1))
         self.fencing = SimpleNamespace(enabled=False, nodes=())
-        self.blocked, self.doubts, self.older = {}, {}, {}
+        self.blocked, self.doubts, self.older, self.startup = {}, {}, {}, {}
         self.timing_problem = None
         self.guests = SimpleNamespace(
             blockers=lambda sid, recovery: self.blocked.get(sid, {}) if recovery else {},
             start_doubts=lambda sid, _: self.doubts.get(sid, {}),
             start_checks=lambda: SimpleNamespace(without_check=self.older),
+            startup_order=lambda all_nodes: self.startup,
             names=lambda: {"vm:100": "web"},
         )
         self.resets, self.fencing_problems = {}, ()

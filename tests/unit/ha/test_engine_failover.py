@@ -216,6 +216,30 @@ def test_failed_takeover_delays_only_its_own_service():
     assert "permission denied" in cluster.service("vm:102").reason
 
 
+def test_slow_takeovers_are_spread_over_rounds_in_the_startup_order():
+    rounds, notices = [[]], []
+
+    def intercept(node, daemon, effect):
+        match effect:
+            case effects.TakeOverGuest(sid):
+                rounds[-1].append(sid)
+            case effects.WriteManagerStatus() if rounds[-1]:
+                rounds.append([])
+            case effects.NotifyFencing(_, True, status):
+                notices.append({each.node for each in status.service_status.values()})
+            case effects.ReadRoundTime():
+                return 20 + 2 * len(rounds[-1])
+            case effects.ReadStartupOrder():
+                return {"vm:105": effects.StartupOrder(1), "vm:103": effects.StartupOrder(2)}
+        return None
+
+    cluster = Harness({f"vm:{vmid}": "node3" for vmid in range(101, 106)})
+    cluster.intercept = intercept
+    cluster.do("power node3 off", then=130)
+    assert rounds == [["vm:105", "vm:103"], ["vm:101", "vm:102"], ["vm:104"], []]
+    assert notices == [{"node1", "node2"}]
+
+
 @pytest.mark.parametrize("is_certain", [False, True])
 def test_start_checks_never_prevent_a_recovery(is_certain):
     cluster = Harness({"vm:102": "node3"})

@@ -219,3 +219,16 @@ def test_replica_between_proxmox_nodes_needs_no_record(cluster, facts, proxmox, 
     cluster.files["replication.cfg"] = f"local: 100-0\n\t{job}\n".encode()
     run_proxmox(cluster, *proxmox)
     assert sorted(facts.blockers("vm:100", recovery=True)) == (["n3"] if is_recovered else ["n2", "n3"])
+
+
+def test_guests_are_listed_once_in_a_round_of_takeovers(cluster, facts):
+    cluster.files[VM] = b"scsi0: local:100/vm-100-disk-0.raw\n"
+    assert "n2" in facts.blockers("vm:100", recovery=True)
+    cluster.files["nodes/n2/qemu-server/100.conf"] = cluster.files.pop(VM)
+    cluster.found[100], cluster.vmlist = Guest("n2", "qemu"), 2
+    facts.note_takeover("vm:100", "n2")
+    assert "local:100" in facts.blockers("vm:100", recovery=True)["n1"]
+    assert cluster.asked.count("guests") == 1
+    facts.begin_round()
+    facts.names()
+    assert cluster.asked.count("guests") == 2

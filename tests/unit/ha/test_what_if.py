@@ -21,7 +21,7 @@ from quorate.config.availability.ha_model import (
 from quorate.config.availability.ha_state import Disarm, ManagerStatus
 from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
-from quorate.ha.engine.effects import StartDoubt
+from quorate.ha.engine.effects import StartDoubt, StartupOrder
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
 from quorate.ha.stall_time import Stall, check_stall
 from quorate.ha.watchdog.resets import Reset
@@ -151,6 +151,12 @@ def test_guest_goes_where_it_fits_or_reports_the_missing_memory():
     cluster.resize("vm:100", 10)
     (guest,) = cluster.forecast(["n1"]).guests
     assert (guest.outcome, guest.cause, guest.memory_shortfall) == ("restarted", "memory", 8 * GIB)
+
+
+def test_guest_that_starts_first_chooses_its_node_first():
+    cluster = Cluster()
+    cluster.startup = {"vm:101": StartupOrder(1)}
+    assert cluster.fates("n1") == {"vm:101": ("restarted", "n3", None), "vm:100": ("restarted", "n2", None)}
 
 
 def test_lost_quorum_also_takes_down_the_guests_of_armed_nodes():

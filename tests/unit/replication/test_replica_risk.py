@@ -181,6 +181,14 @@ def test_recovery_from_a_replica_is_notified_with_its_loss(replicated, monkeypat
     assert ["last 40 s are missing" in event.text for event in sent] == [True]
 
 
+def test_takeover_does_not_list_all_guests(replicated, monkeypatch):
+    for name in ("guests", "guests_fresh"):
+        monkeypatch.setattr(type(replicated.host.cfs), name, lambda _: pytest.fail("listed"))
+    take_over(replicated.host, 100, "n1", "n2")
+    monkeypatch.undo()
+    assert replicated.host.cfs.exists("nodes/n2/qemu-server/100.conf")
+
+
 def test_second_loss_does_not_hide_the_first(replicated):
     for text in ("first", "second", "second"):
         record_loss(replicated.host.cfs, 100, replicated.now, [text])

@@ -82,13 +82,15 @@ def hand_over(cfs: Cfs, vmid: int, owner: str, new_owner: str | None) -> None:
 
 
 def _fence_notes(cfs: Cfs, vmid: int, owner: str) -> list[Note]:
-    notes = (read_note(cfs, vmid, node) for number, node in _list(cfs) if number == vmid)
+    notes = (read_note(cfs, vmid, node) for _, node in _list(cfs, f"{vmid}."))
     return [note for note in notes if note is not None and note.role is Role.FENCED and note.owner == owner]
 
 
-def _list(cfs: Cfs) -> list[tuple[int, str]]:
+def _list(cfs: Cfs, prefix: str = "") -> list[tuple[int, str]]:
     try:
-        names = sorted(path.name.split(".") for path in (cfs.root / DIRECTORY).iterdir())
+        names = sorted(
+            path.name.split(".") for path in (cfs.root / DIRECTORY).iterdir() if path.name.startswith(prefix)
+        )
     except FileNotFoundError:
         return []
     except OSError as err:

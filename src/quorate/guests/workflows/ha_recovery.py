@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.errors import raising
-from quorate.cfs.client import Cfs, CfsError
+from quorate.cfs.client import Cfs, CfsError, Guest
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode, encode
 from quorate.guests.core.errors import GuestError
@@ -42,7 +42,7 @@ def take_over(
     """
     cfs = host.cfs
     cfs.require_quorate()
-    guest = cfs.guests_fresh().get(vmid)
+    guest = _find_guest(cfs, vmid, source)
     if guest is None or guest.kind not in DIRECTORIES:
         raise GuestError(f"cannot recover guest {vmid}: it does not exist")
     if guest.node != source:
@@ -62,7 +62,7 @@ def take_over(
     text = decode(cfs.read_fresh(old) or b"", errors="surrogateescape")
     file = GuestFile(text, vmid)
     with raising(GuestError, StorageError):
-        losses = fit_to_replica(host, file, source, target) if uses_replica else []
+        losses = fit_to_replica(host, file, source, target, guest) if uses_replica else []
     if losses and file.to_text() != text:
         cfs.write(old, encode(file.to_text()))
     for loss in losses:
@@ -76,6 +76,14 @@ def take_over(
             f"unable to move the config of guest {vmid} to node '{target}' - {err.strerror}"
         ) from err
     return removed
+
+
+def _find_guest(cfs: Cfs, vmid: int, node: str) -> Guest | None:
+    """Look on ``node`` first: in a large cluster, the list of all guests costs more than a takeover."""
+    for kind in DIRECTORIES:
+        if cfs.read_fresh(path_of(node, kind, vmid)) is not None:
+            return Guest(node, kind, 0)
+    return cfs.guests_fresh().get(vmid)
 
 
 def _release_start_lock(cfs: Cfs, vmid: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import time
 from contextlib import closing, suppress
 from typing import Final
 
@@ -44,10 +45,14 @@ class CrmDaemon:
         self._engine = Crm(host.node, PRODUCTION, lambda: secrets.token_urlsafe(UID_BYTES))
         self._losses: dict[str, list[str]] = {}
         """Of this round's recoveries from replicas, by fenced node."""
+        self._facts = GuestFacts(host)
+        self._round_began = 0.0
         self._fencer = PowerFencer(host)
         self._executor = Executor(host, "pve-ha-crm", self._handlers(), (HaError, GuestError))
 
     def round(self, now: float) -> RoundResult:
+        self._round_began = time.monotonic()
+        self._facts.begin_round()
         result = drive(self._engine.round(now), self._executor.perform)
         while self._losses:
             send_detached(self._host.settings, replica_event(*self._losses.popitem()))
@@ -78,11 +83,13 @@ class CrmDaemon:
         self._fencer.close()
 
     def _handlers(self) -> Handlers:
-        host, store, facts = self._host, HaStore(self._host), GuestFacts(self._host)
+        host, store, facts = self._host, HaStore(self._host), self._facts
         return {
             effects.ReadLoad: lambda _: facts.load(),
             effects.ReadBlockers: lambda effect: facts.blockers(effect.sid, recovery=effect.recovery),
             effects.ReadStartChecks: lambda effect: facts.start_doubts(effect.sid, effect.recovery),
+            effects.ReadStartupOrder: lambda _: facts.startup_order(all_nodes=True),
+            effects.ReadRoundTime: lambda _: time.monotonic() - self._round_began,
             effects.WriteManagerStatus: self._write_status,
             effects.RemoveCommands: lambda effect: store.remove_commands(effect.lines),
             effects.RequestStopped: lambda effect: store.record_stop(effect.sid),
@@ -98,7 +105,10 @@ class CrmDaemon:
             self._executor.perform(effects.Report(f"service '{effect.sid}': {loss}"))
             self._losses.setdefault(effect.source, []).append(f"{effect.sid}: {loss}")
 
-        return take_over(self._host, int(effect.sid.partition(":")[2]), effect.source, effect.target, report)
+        vmid = int(effect.sid.partition(":")[2])
+        removed_lock = take_over(self._host, vmid, effect.source, effect.target, report)
+        self._facts.note_takeover(effect.sid, effect.target)
+        return removed_lock
 
     def _write_status(self, effect: effects.WriteManagerStatus) -> None:
         self._cfs.require_quorate()

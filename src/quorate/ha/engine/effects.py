@@ -110,7 +110,12 @@ class StartupOrder:
 
 @dataclass(frozen=True)
 class ReadStartupOrder(Effect[Mapping[str, StartupOrder]]):
-    """Read the ``startup`` option of this node's guests, by SID."""
+    """Read the ``startup`` option by SID: for an LRM, of its node's guests; for the master, of all."""
+
+
+@dataclass(frozen=True)
+class ReadRoundTime(Effect[float | None]):
+    """Return the seconds since this round began; None where effects take no time. Never fails."""
 
 
 @dataclass(frozen=True)

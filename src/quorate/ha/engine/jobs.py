@@ -227,7 +227,7 @@ def read_startup_order(policy: Policy) -> Steps[Mapping[str, StartupOrder]]:
     if not policy.startup_order:
         return {}
     try:
-        return (yield from ReadStartupOrder())
+        return (yield from ReadStartupOrder()) or {}  # None from the executor of an earlier master
     except EffectError as err:
         yield from Report(f"cannot read the startup order of the guests: {err}", level="warning")
         return {}

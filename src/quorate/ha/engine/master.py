@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from quorate.config.availability.ha_state import ManagerStatus, Service
@@ -10,6 +11,7 @@ from quorate.ha.engine.commands import apply_commands, queue_move, remove_applie
 from quorate.ha.engine.disarm import defers_disarm, step_disarm
 from quorate.ha.engine.effects import EffectError, Report, Steps, WriteManagerStatus
 from quorate.ha.engine.group_conversion import GroupConversion
+from quorate.ha.engine.jobs import read_startup_order, startup_rank
 from quorate.ha.engine.master_state import MasterState, Wait
 from quorate.ha.engine.placement.older_nodes import move_may_kill
 from quorate.ha.engine.policy import Policy
@@ -148,10 +150,9 @@ class Master:
         skip_settled = master.policy.explain and not master.regular and inputs == self._placement_inputs
         self._placement_inputs = inputs
         self._failed = {sid: failed for sid, failed in self._failed.items() if master.now < failed[0]}
-        sids = sorted(master.services)
         for _ in range(MAX_PASSES):
             changed = False
-            for sid in sids:
+            for sid in (yield from self._step_order()):
                 service = master.services[sid]
                 if (skip_settled and self._is_settled(service)) or sid in self._failed:
                     continue
@@ -166,6 +167,20 @@ class Master:
         for sid, (_, wait) in self._failed.items():
             master.waits[sid] = wait
             master.hurry()
+
+    def _step_order(self) -> Steps[list[str]]:
+        """Recoveries follow the guests' ``startup`` order, since a round may leave some for the next."""
+        services = self._state.services
+        sids = sorted(services)
+        if sum(service.state == "recovery" for service in services.values()) > 1:
+            orders = yield from read_startup_order(self._state.policy)
+            orders = {
+                sid: each
+                for sid, each in orders.items()
+                if sid in services and services[sid].state == "recovery"
+            }
+            sids.sort(key=partial(startup_rank, orders))
+        return sids
 
     def _is_settled(self, service: Service) -> bool:
         """Recognize a service for which an extra round with unchanged inputs has nothing to do."""

@@ -56,6 +56,8 @@ class MasterState:
         """The longest acceptable pause after this round."""
         self.takeovers = 0
         """The configs that this round has moved away from fenced nodes."""
+        self.first_takeover_at = 0.0
+        self.defers_takeovers = False
         self.waits: dict[str, Wait] = {}
         """By SID, for this round."""
         self.causes = {
@@ -76,7 +78,7 @@ class MasterState:
         self.waits = {}
         self._moved = {}
         self._stop_requests = set()
-        self.takeovers = 0
+        self.takeovers, self.defers_takeovers = 0, False
 
     def hurry(self, seconds: float = POLL_INTERVAL) -> None:
         """Ask for the next round soon, because this one waits for something that changes no input."""

@@ -11,6 +11,7 @@ from quorate.ha.engine.effects import (
     EffectError,
     NotifyFencing,
     ReadLockAge,
+    ReadRoundTime,
     ReadView,
     ReleaseLock,
     Report,
@@ -26,6 +27,9 @@ MAX_TAKEOVERS: Final = 250
 """Per round. Each one writes to pmxcfs, and the master must get back to its lock and watchdog."""
 MAX_FAST_TAKEOVERS: Final = 25
 """The same with the short watchdog timeout of fast failover."""
+TAKEOVER_SECONDS: Final = 3.0
+FAST_TAKEOVER_SECONDS: Final = 1.0
+"""Of takeovers in one round. The LRMs learn of the moved guests only when it ends."""
 
 
 class Fencing:
@@ -45,7 +49,7 @@ class Fencing:
     def fence_nodes(self) -> Steps[bool]:
         """Try to fence every node that needs it. Returns True if that succeeded for one."""
         master = self._master
-        while self._unannounced:
+        while self._unannounced and not master.defers_takeovers:
             node, sids = self._unannounced.popitem()
             yield from self._notify(node, succeeded=True, sids=sids)
         fenced: dict[str, bool] = {}
@@ -154,8 +158,7 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
         return
     if master.is_set_aside(sid):
         return
-    limit = MAX_FAST_TAKEOVERS if master.view.fast and master.view.fast.timers else MAX_TAKEOVERS
-    if master.policy.event_driven and master.takeovers >= limit:
+    if master.policy.event_driven and (yield from _is_round_full(master)):
         master.hurry(0)
         return
     selection = yield from master.chooser.select(sid, "best", recovery=True)
@@ -178,3 +181,17 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
         yield from Report(message, ("unlock", sid, removed))
     master.chooser.forget(sid)
     yield from master.resume(sid, node=target, cause=f"recovered from fenced node '{source}'")
+
+
+def _is_round_full(master: MasterState) -> Steps[bool]:
+    """The time counts from the first takeover, so that a round with slow reads still does its share."""
+    if not master.defers_takeovers:
+        now = (yield from ReadRoundTime()) or 0
+        if not master.takeovers:
+            master.first_takeover_at = now
+        is_fast = master.view.fast is not None and master.view.fast.timers
+        count, seconds = (
+            (MAX_FAST_TAKEOVERS, FAST_TAKEOVER_SECONDS) if is_fast else (MAX_TAKEOVERS, TAKEOVER_SECONDS)
+        )
+        master.defers_takeovers = master.takeovers >= count or now >= master.first_takeover_at + seconds
+    return master.defers_takeovers

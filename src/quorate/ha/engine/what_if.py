@@ -97,10 +97,12 @@ def what_if(
     doubts: ReadStartChecks = lambda *_: {},
     *,
     may_be_ignored: bool = False,
+    startup: Mapping[str, effects.StartupOrder] | None = None,
 ) -> Forecast:
     """Return the fate of all managed guests, and of the running other ones, that the outage affects.
 
     ``may_be_ignored``: a node that could be the master is too old to choose by the start checks.
+    ``startup``: the guests' options of that name, which decide who gets a node's room first.
     """
     status = view.manager or ManagerStatus()
     survivors = sorted(node for node, online in view.members.items() if online and node not in outage.nodes)
@@ -110,7 +112,7 @@ def what_if(
     affected = sorted(sid for sid, node in view.owners.items() if node in outage.nodes or node in reset)
     simulation = _Simulation(view, load, blockers, outage, (lambda *_: {}) if may_be_ignored else doubts)
     if quorate and status.disarm is None and any(_is_managed(view, sid) for sid in affected):
-        simulation.run(survivors)
+        simulation.run(survivors, startup or {})
 
     guests = []
     for sid in affected:
@@ -153,6 +155,7 @@ class _Simulation:
         self._view = view
         self._status = ManagerStatus()
         self._survivors: list[str] = []
+        self._startup: Mapping[str, effects.StartupOrder] = {}
         self._ruled: set[str] = set()
         self._together: Mapping[str, Collection[str]] = {}
         self._explanations: dict[str, str] = {}
@@ -164,8 +167,8 @@ class _Simulation:
         ages = {} if outage.kind == "evacuation" else load.replica_ages
         self._load = replace(load, guests={**load.guests, **lost}, replica_ages=ages)
 
-    def run(self, survivors: list[str]) -> None:
-        self._survivors = survivors
+    def run(self, survivors: list[str], startup: Mapping[str, effects.StartupOrder]) -> None:
+        self._survivors, self._startup = survivors, startup
         self._prepare()
         uids = count()
         usable = [node for node in survivors if not self._view.agents.get(node, AgentStatus()).unavailable]
@@ -286,6 +289,8 @@ class _Simulation:
                 return self._blockers(sid, recovery)
             case effects.ReadStartChecks(sid, recovery):
                 return self._doubts(sid, recovery and self._outage.kind != "evacuation")
+            case effects.ReadStartupOrder():
+                return self._startup
             case effects.AcquireLock(name):
                 return all(name != effects.agent_lock(node) for node in self._survivors)
             case effects.WriteManagerStatus(status):

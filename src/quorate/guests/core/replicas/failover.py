@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from quorate.cfs.client import Guest
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.core.config.sizes import parse_size, size_text
 from quorate.guests.core.config.store import ConfigStore
@@ -17,7 +18,7 @@ from quorate.guests.core.replicas.left_snapshots import record_left
 from quorate.guests.core.replicas.marks import Mark, read_marks, write_mark
 from quorate.guests.core.replicas.recent_losses import record_loss
 from quorate.guests.core.replicas.records import Replica, read_replica, replicas_of, unrecorded_targets
-from quorate.guests.core.replicas.risk import is_online, read_risk
+from quorate.guests.core.replicas.risk import Risk, is_online, read_risk
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
@@ -50,13 +51,16 @@ def accept_loss(host: Host, job_id: str, *, without_missing: bool) -> str:
     if missing and not without_missing:
         raise ReplicationError(f"{lacks}: add --without-missing-disks to remove that from the guest's config")
     write_mark(host.cfs, job.guest, Mark.PARTIAL if missing else Mark.ACCEPTED, replica.time)
-    return _describe(host, job.guest, replica) + (f"; {lacks}" if missing else "")
+    risk = read_risk(host.cfs, job.guest, replica, host.clock.now())
+    return _describe(host, job.guest, replica, risk) + (f"; {lacks}" if missing else "")
 
 
-def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> list[str]:
+def fit_to_replica(
+    host: Host, file: GuestFile, source: str, target: str, guest: Guest | None = None
+) -> list[str]:
     """Change the config of a fenced guest for the replica on ``target``, if any; return what is lost.
 
-    Raises CfsError, StorageError.
+    ``guest``: as for `read_risk`. Raises CfsError, StorageError.
     """
     assert file.vmid is not None
     if target in unrecorded_targets(host.cfs, file.vmid, source):
@@ -68,12 +72,13 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
         return []
     present = [name for name in file if not _is_lost(file[name].values)]
     disks = [entry.volume for entry in local_entries(file.current.values, Storages(host).definitions())]
-    notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
+    risk = read_risk(host.cfs, file.vmid, replica, host.clock.now(), guest)
+    notes = [_describe(host, file.vmid, replica, risk), *_fit_sections(host, file, replica, source)]
     lost = [name for name in present if _is_lost(file[name].values)]
     if lost and not _has_snapshots(host, replica):
         left = [(entry.volume, name) for name in lost for entry in entries(file[name].values)]
         record_left(host.cfs, file.vmid, source, left)
-    if len(notes) > 1 or read_risk(host.cfs, file.vmid, replica, host.clock.now()).loss:
+    if len(notes) > 1 or risk.loss:
         record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
         record_left_disks(host.cfs, file.vmid, source, disks, host.clock.now())
     write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)
@@ -150,8 +155,7 @@ def _has_snapshots(host: Host, replica: Replica) -> bool:
     return True
 
 
-def _describe(host: Host, vmid: int, replica: Replica) -> str:
-    risk = read_risk(host.cfs, vmid, replica, host.clock.now())
+def _describe(host: Host, vmid: int, replica: Replica, risk: Risk) -> str:
     is_undone = read_marks(host.cfs, vmid).get(Mark.ROLLBACK, -1) >= replica.time
     loss = "it precedes the last rollback" if is_undone else risk.loss_text
     return f"the replica on node '{replica.node}' is of {_moment(replica.time)}: {loss}"

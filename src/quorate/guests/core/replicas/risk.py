@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from quorate.base.dataclass import dataclass
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, Guest
 from quorate.config.availability import ha
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.jobs import find_job
@@ -68,13 +69,12 @@ def assess(
     return Risk(loss=loss, hold=f"{reason}; 'pvesr accept-loss {replica.job}' uses it anyway")
 
 
-def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float) -> Risk:
-    """Raises CfsError."""
-    guest, job, marks = cfs.guests().get(vmid), find_job(cfs, replica.job), read_marks(cfs, vmid)
+def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float, guest: Guest | None = None) -> Risk:
+    """Pass ``guest`` if it is known, to save reading the list of all guests. Raises CfsError."""
+    guest, job, marks = guest or cfs.guests().get(vmid), find_job(cfs, replica.job), read_marks(cfs, vmid)
     is_wanted = False
     if guest is not None and marks:
-        resources = ha.parse_resources(decode(_read(cfs, ha.RESOURCES_FILE)))
-        is_wanted = resources.get(ha.resource_id(guest.kind, vmid), {}).get("state") == "started"
+        is_wanted = ha.resource_id(guest.kind, vmid) in _started_resources(_read(cfs, ha.RESOURCES_FILE))
     alive_at, is_alive = int(now), guest is not None and is_online(cfs, guest.node)
     if guest is not None and not is_alive:
         reported = ha.parse_state(_read(cfs, f"nodes/{guest.node}/lrm_status")).get("timestamp")
@@ -93,6 +93,13 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float) -> Risk:
 def is_online(cfs: Cfs, node: str) -> bool:
     member = cfs.members().nodes.get(node)
     return member is not None and member.online
+
+
+@lru_cache(maxsize=1)
+def _started_resources(content: bytes) -> frozenset[str]:
+    """Cached because HA and protection ask for each replica."""
+    resources = ha.parse_resources(decode(content))
+    return frozenset(sid for sid, values in resources.items() if values.get("state") == "started")
 
 
 def _read(cfs: Cfs, path: str) -> bytes:
