@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.cfs import limits
 from quorate.cfs.client import LOCK_ACQUIRE_SECONDS, Cfs, HeldLock
 from quorate.config.availability import ha, ha_changes, ha_commands
 from quorate.config.availability.ha import HaError
@@ -67,8 +68,11 @@ class ResourceStore:
         """Put a guest under HA. ``values`` are keys of ``resources.cfg``, such as ``state``."""
         with self.locked():
             text = self.text(ha.RESOURCES_FILE)
-            if sid in HaFile(ha.RESOURCES, text).entries:
+            if sid in (entries := HaFile(ha.RESOURCES, text).entries):
                 raise HaError(f"resource ID '{sid}' already defined")
+            nodes = (path.name for path in (self.cfs.root / "nodes").glob("*"))
+            if (use := limits.manager_status(len(entries) + 1, nodes)).share > limits.REFUSED_SHARE:
+                raise HaError(f"HA cannot manage more guests: {use}. Remove another resource first")
             kind, _, name = sid.partition(":")
             self.write(ha.RESOURCES_FILE, ha_changes.add_entry(ha.RESOURCES, text, kind, name, values))
 

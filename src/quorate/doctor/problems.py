@@ -700,6 +700,11 @@ class Kind(Enum):
         "the history of /etc/pve is incomplete",
         "Changes still work, but this node may be unable to show or undo them.",
     )
+    LIMIT_NEAR = (
+        _WARNING,
+        "/etc/pve is close to a fixed limit",
+        "At the limit, writes fail, and HA may stop acting. Remove files, guests or HA resources.",
+    )
     CONFIG_REPLACED = (
         _WARNING,
         "a merge has dropped changes to /etc/pve",

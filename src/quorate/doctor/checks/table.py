@@ -22,6 +22,7 @@ from quorate.doctor.checks.firewall import check_firewall
 from quorate.doctor.checks.fork_server import check_fork_server
 from quorate.doctor.checks.guests import check_guests
 from quorate.doctor.checks.ha import CHECKUP_SECONDS, check_fast_failover, ha_troubles
+from quorate.doctor.checks.limits import check_limits
 from quorate.doctor.checks.lvm import check_lvm
 from quorate.doctor.checks.node import check_all_nodes, check_next_node, check_node
 from quorate.doctor.checks.notifications import check_notifications
@@ -170,6 +171,7 @@ CHECKS: Final = (
     Check("lost writes", check_lost_writes),
     Check("merges of /etc/pve", check_merges, needs_mount=False, interval=REGULAR),
     Check("the history of /etc/pve", history.check_history, timeout=history.TIMEOUT, interval=REGULAR),
+    Check("the limits of /etc/pve", check_limits),
     Check("shared settings", check_shared_settings, interval=REGULAR),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),

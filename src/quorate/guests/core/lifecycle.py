@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.cfs import limits
 from quorate.cfs.client import CfsError
 from quorate.cfs.guest_records.identity import begin_guest, end_guest
 from quorate.cfs.guest_records.loose_volumes import read_loose
@@ -57,6 +58,8 @@ def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
         config.host.cfs.require_quorate()
         if (why := taken(config.host, config.vmid)) is not None:
             raise GuestError(why)
+        if (listed := limits.guest_list(config.host.cfs)).share > limits.REFUSED_SHARE:
+            raise GuestError(f"the cluster is full: {listed}. Destroy another guest first")
         config.write(GuestFile(f"lock: {lock}\n"))
         with ExitStack() as undo:
             undo.callback(config.host.cfs.remove, path_of(config.host.node, config.kind, config.vmid))
