@@ -48,17 +48,22 @@ status = {"master_node": "n1", "node_status": nodes, "service_status": services}
 MASTER = """
 import os, time
 from contextlib import closing
+from quorate.config.availability.ha_state import PROTOCOL, AgentStatus, dump_agent_status
 from quorate.ha.daemons.crm import CrmDaemon
 from quorate.node.host import Host
 from quorate.storage.backends.table import import_drivers
 
 import_drivers()
+host = Host()
+for node in ("n1", "n2"):
+    report = AgentStatus(state="wait_for_agent_lock", protocol=PROTOCOL, timestamp=int(time.time()))
+    host.cfs.write(f"nodes/{node}/lrm_status", dump_agent_status(report))
 rounds, left, progressed = [], None, time.monotonic()
-with closing(CrmDaemon(Host())) as daemon:
+with closing(CrmDaemon(host)) as daemon:
     while count := len(os.listdir("/etc/pve/nodes/n3/qemu-server")):
         if count != left:
             left, progressed = count, time.monotonic()
-        assert time.monotonic() < progressed + 60, open("/etc/pve/ha/manager_status").read(2000)
+        assert time.monotonic() < progressed + 60, open("/etc/pve/ha/manager_status").read(400)
         began = time.monotonic()
         result = daemon.round(began)
         rounds.append(time.monotonic() - began)
