@@ -29,6 +29,7 @@ from quorate.history.outcome import Outcome, changed_again, outcome
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.revisions.database import HistoryError
+from quorate.revisions.paths import stored_name
 
 _VERSION: Final = re.compile(rb"config_version:\s*\d+")
 _FAULTS: Final[dict[str, Callable[[str], Sequence[object]]]] = {
@@ -68,9 +69,9 @@ def apply_to_file(host: Host, edit: Edit, *, dry_run: bool, partly: bool = False
 def read_file(host: Host, path: str) -> bytes | None:
     """Return the stored content, without that of a companion file."""
     if path.endswith("/"):
-        return b"" if (host.cfs.root / path).is_dir() else None
+        return b"" if (host.cfs.root / stored_name(path)).is_dir() else None
     with raising(HistoryError, OSError), suppress(FileNotFoundError):
-        return (host.cfs.root / path).read_bytes()
+        return (host.cfs.root / stored_name(path)).read_bytes()
     return None
 
 
@@ -106,19 +107,20 @@ def _write(host: Host, result: Edit) -> None:
     if result.path == USERS:
         old, new = (parse_user_config(decode(each or b""))[0].users.keys() for each in result[1:3])
         note_deletions(host.cfs, old - new)
+    path = stored_name(result.path)
     if result.target is None:
-        host.cfs.remove(result.path)
+        host.cfs.remove(path)
         return
-    host.cfs.make_directory(result.path.rpartition("/")[0])
+    host.cfs.make_directory(path.rpartition("/")[0])
     with raising(HistoryError, OSError):
-        write_file(host.cfs.root / result.path, result.target, mode=0o600, durable=False, set_mode=False)
+        write_file(host.cfs.root / path, result.target, mode=0o600, durable=False, set_mode=False)
 
 
 def _directory(host: Host, edit: Edit, dry_run: bool) -> Outcome:
     """A directory is never removed: it may have machine state, or be expected by a daemon."""
     current = read_file(host, edit.path)
     if edit.target is not None and not dry_run:
-        host.cfs.make_directory(edit.path)
+        host.cfs.make_directory(stored_name(edit.path))
     return outcome(Edit(edit.path, current, current if edit.target is None else b""))
 
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from quorate.access.permissions import privileges
 from quorate.access.store import USERS
 from quorate.access.users import Token, User, UserConfig, parse_user_config
 from quorate.config.lines import decode
@@ -20,9 +21,9 @@ def access_given(edit: Edit) -> list[str]:
     if edit.path != USERS:
         before, after = ({*(each or b"").splitlines()} for each in (edit.source, edit.target))
         is_given = edit.path in CREDENTIALS and after - before
-        return [f"earlier credentials in {edit.path}"] if is_given else []
+        return [f"other credentials in {edit.path}"] if is_given else []
     old, new = (parse_user_config(decode(each or b""))[0] for each in (edit.source, edit.target))
-    granted, denied = _rules(new) - _rules(old), _denials(old) - _denials(new)
+    granted = _rules(new) - _rules(old)
     return [
         *_extended("user", *({n: u for n, u in each.users.items() if u.enable} for each in (old, new))),
         *sorted(
@@ -30,11 +31,7 @@ def access_given(edit: Edit) -> list[str]:
                 *_extended("token", old.tokens, new.tokens),
                 *({*_memberships(new)} - {*_memberships(old)}),
                 *(f"{who} as {role} {where}" for who, role, where in _widest(granted) if role != _DENIAL),
-                *(
-                    f"{who} loses {role} {where}"
-                    for who, role, where in _widest(denied)
-                    if who in new.users or who in new.tokens
-                ),
+                *_lifted(old, new),
             }
         ),
     ]
@@ -55,8 +52,8 @@ def _memberships(config: UserConfig) -> Iterator[str]:
         yield from (f"{user} in group {name}" for user in group.users)
     for name, pool in config.pools.items():
         yield from (f"{each} in pool {name}" for each in pool.vms | pool.storage)
-    for name, privileges in config.roles.items():
-        yield from (f"{each} in role {name}" for each in privileges)
+    for name, role in config.roles.items():
+        yield from (f"{each} in role {name}" for each in role)
 
 
 def _rules(config: UserConfig) -> set[tuple[str, str, str]]:
@@ -70,12 +67,21 @@ def _rules(config: UserConfig) -> set[tuple[str, str, str]]:
     }
 
 
-def _denials(config: UserConfig) -> set[tuple[str, str, str]]:
-    """Return the rules with NoAccess, those of a group for each of its members."""
+def _lifted(old: UserConfig, new: UserConfig) -> Iterator[str]:
+    """A rule hides the inherited ones, so its removal can give privileges."""
+    for who, _, where in _widest(_personal_rules(old) - _personal_rules(new)):
+        reach, path = where.split(" ", 1)
+        place = path if reach == "on" else f"{path.rstrip('/')}/0"
+        is_kept = who in new.users or who in new.tokens
+        if is_kept and privileges(new, who, place).keys() - privileges(old, who, place).keys():
+            yield f"{who} gains privileges {where}"
+
+
+def _personal_rules(config: UserConfig) -> set[tuple[str, str, str]]:
+    """Return the rules, those of a group for each of its members."""
     return {
         (member, role, where)
         for who, role, where in _rules(config)
-        if role == _DENIAL
         for member in (config.groups[who].users if who in config.groups else (who,))
     }
 

@@ -68,15 +68,17 @@ def _apply(host: Host, edit: Edit, update: Update | None, dry_run: bool, is_root
     if (current := host.cfs.read(path)) == edit.target:
         return outcome(Edit(path, current, current))
     if edit.target is None:
-        raise HistoryError(f"the history does not remove a guest: run '{TOOLS[kind]} destroy {vmid}'")
+        raise HistoryError(
+            f"the history does not remove a guest; '{TOOLS[kind]} destroy' does, with its disks"
+        )
     if edit.source is None or guest.kind != kind:
         raise HistoryError(f"the ID {vmid} is in use, by a guest on node '{guest.node}'")
     if guest.node != host.node:
         raise HistoryError(f"node '{guest.node}' of guest {vmid} is offline, or runs an older version")
     edit = Edit(path, edit.source, edit.target)
-    if update is None or (
-        is_root and _is_wiped(current) and _is_wiped(edit.source) and _is_complete(edit.target)
-    ):
+    is_repair = _is_wiped(current) and _is_wiped(edit.source) and _is_complete(edit.target)
+    is_reformatting = current == edit.source and _meaning(edit.source) == _meaning(edit.target)
+    if update is None or (is_root and (is_repair or is_reformatting)):
         return _overwrite(host, edit, dry_run)
     return _update(host, edit, current, update, dry_run)
 
@@ -87,6 +89,12 @@ def _is_wiped(content: bytes | None) -> bool:
     return not (
         _volumes(file) or file.current.values.keys() & {"meta", "smbios1", "parent", "template", "lock"}
     )
+
+
+def _meaning(content: bytes | None) -> object:
+    """Return a config without its byte order mark, line ends, blank lines and order of options."""
+    parts = re.split(r"(?m)^(?=\[)", decode(content or b"", errors="surrogateescape").lstrip("\ufeff"))
+    return [sorted(filter(None, map(str.strip, part.splitlines()))) for part in parts]
 
 
 def _is_complete(content: bytes | None) -> bool:

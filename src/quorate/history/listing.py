@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
+from itertools import groupby
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.cfs.client import Cfs
@@ -20,12 +21,14 @@ from quorate.revisions.database import Database, HistoryError, Row, below, conte
 from quorate.revisions.events import BEGINNING
 from quorate.revisions.gaps import CLOCK_MARGIN
 from quorate.revisions.paths import guest_config, guest_of
+from quorate.revisions.writer import derived_id
 from quorate.schema.permissions import ROOT, Rights
 
 MAX_EXAMINED: Final = 20_000
 """Changes per query; most of them may be hidden from the caller."""
 MAX_GAPS: Final = 5
 _SHOWN: Final = "(gap = 0 OR verdict IS NOT NULL OR gap IN (SELECT id FROM gaps WHERE NOT is_filled))"
+_BIRTHMARK: Final = re.compile(rb"(?m)^(?:meta:.*\bctime=[0-9]+|smbios1:.*\buuid=[0-9a-f-]+)")
 _PRIVILEGES: Final = (
     (
         r"user\.cfg|\w+ /(access/(users|groups|roles|acl|password|tfa)|pools).*",
@@ -80,10 +83,21 @@ def birth(db: Database, vmid: int) -> Row | None:
             " AND (version <= ? OR change = ?) ORDER BY time DESC, version DESC LIMIT 1",
             (vmid, row["version"], row["change"]),
         ).fetchone()
-        is_placeholder = re.fullmatch(rb"(lock: .*\n)?", contents(row)[1] or b"")
-        if gone is None or gone["old"] != row["new"] or is_placeholder:
+        if gone is None or not _is_return(db, gone, row):
             return cast("Row", row)
     return None
+
+
+def _is_return(db: Database, gone: Row, created: Row) -> bool:
+    """Return whether a deleted config is back, also through an editor that unlinks or renames it first."""
+    query = "SELECT 1 FROM changes WHERE id = ? AND program IS NOT NULL AND operation IS NULL"
+    if gone["change"] == created["change"] and db.execute(query, (created["change"],)).fetchone():
+        return True
+    old, new = contents(gone)[0] or b"", contents(created)[1] or b""
+    if re.fullmatch(rb"(lock: .*\n)?", new):  # reserves the ID for a new guest
+        return False
+    marks = [_BIRTHMARK.findall(each) for each in (old, new)]
+    return old == new or (len(marks[0]) > 1 and marks[0] == marks[1])
 
 
 def is_other_guest(identity: Row) -> bool:
@@ -122,9 +136,18 @@ class Reader:
                 yield change
 
     def change(self, name: str) -> Change:
-        if (change := self._load(name)) is None:
-            raise HistoryError(f"no such change '{name}': see 'pvecm history'")
-        return change
+        if (change := self._load(name)) is not None:
+            return change
+        # Until its author is known, another node's change is listed under a derived ID
+        rows = self._db.execute(
+            "SELECT writer, time, change FROM revisions ORDER BY id DESC LIMIT ?", (MAX_EXAMINED,)
+        )
+        renamed = {row["change"] for row in rows if derived_id(row["writer"], row["time"]) == name}
+        if names := sorted(filter(self._load, renamed)):
+            raise HistoryError(
+                f"change '{name}' was still in progress, and is now listed as {', '.join(names)}"
+            )
+        raise HistoryError(f"no such change '{name}': see 'pvecm history'")
 
     def describe(self, change: Change, *, with_differences: bool = False) -> dict[str, Any]:
         values: dict[str, Any] = {"id": change.id}
@@ -246,6 +269,17 @@ def revisions_below(db: Database, path: str) -> list[Row]:
     place, names = below(path)
     query = f"SELECT id, path, time, change, old, new FROM revisions WHERE {place} AND {_SHOWN}"
     return db.execute(f"{query} ORDER BY {true_time(place)}, version", names * 2).fetchall()
+
+
+def revisions_after(db: Database, path: str, version: int) -> Iterator[tuple[str, list[Row]]]:
+    """Yield a file's later revisions by change, each time with the change's operation, if any."""
+    rows = db.execute(
+        "SELECT *, coalesce((SELECT operation FROM changes c WHERE c.id = change), '') AS operation"
+        f" FROM revisions WHERE path = ? AND version > ? AND {_SHOWN} ORDER BY version",
+        (path, version),
+    )
+    for (_, operation), group in groupby(rows, lambda row: (row["change"], row["operation"])):
+        yield operation, [*group]
 
 
 def true_time(condition: str) -> str:

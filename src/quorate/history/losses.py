@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cache, partial
@@ -20,6 +19,7 @@ from quorate.history.edits import Edit, printable, subject_of
 from quorate.history.grants import access_given
 from quorate.history.listing import is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
+from quorate.history.reused_names import NAMING_GUESTS, added_numbers
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError, Row, contents, opened
@@ -28,7 +28,6 @@ from quorate.revisions.paths import guest_config, guest_of
 from quorate.revisions.verdicts import DROPPED
 
 SETTLED_PER_NOTICE: Final = 50
-_NAMING_GUESTS: Final = re.compile(r"(ha/(resources|rules)|jobs|replication)\.cfg.*|vzdump\.cron")
 
 
 class Loss(NamedTuple):
@@ -154,10 +153,9 @@ def _contested(db: Database, gap: int) -> list[int]:
 
 def _named_guests(edit: Edit) -> set[int]:
     """Return the file's guest, or the numbers that the edit adds to HA's resources or to jobs."""
-    if not _NAMING_GUESTS.fullmatch(edit.path):
+    if not NAMING_GUESTS.fullmatch(edit.path):
         return {vmid} if (vmid := guest_of(edit.path)) else set()
-    old, new = (Counter(re.findall(rb"\b\d{3,9}\b", each or b"")) for each in (edit.source, edit.target))
-    return {*map(int, new - old)}
+    return added_numbers(edit.source, edit.target)
 
 
 def _without_grants(edit: Edit, vmids: set[str]) -> Edit:

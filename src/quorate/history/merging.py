@@ -16,6 +16,10 @@ from quorate.config.sections import SectionFile
 from quorate.history.edits import Edit, hunks
 from quorate.revisions.paths import guest_config, is_secret
 
+SECTION_FILES: Final = (
+    r"(storage|domains|jobs|replication|(priv/)?notifications|priv/acme/plugins|ha/(resources|rules|groups))\.cfg"
+    r"|virtual-guest/cpu-models\.conf"
+)
 _WHOLE: Final = "the whole file"
 
 
@@ -170,13 +174,7 @@ def _by_lines(texts: list[str], conflicts: list[str]) -> str:
 _FORMATS: Final = (
     (r"user\.cfg", _users),
     (r"priv/tfa\.cfg|.*\.json", _json),
-    (
-        (
-            r"(storage|domains|jobs|replication|(priv/)?notifications|priv/acme/plugins|ha/(resources|rules|groups))\.cfg"
-            r"|virtual-guest/cpu-models\.conf"
-        ),
-        _sections,
-    ),
+    (SECTION_FILES, _sections),
     (r"datacenter\.cfg|nodes/[^/]+/config|priv/(shadow|token)\.cfg", _one_per_line(r"[^\s:]+")),
     (r"priv/(authorized_keys|known_hosts)", _one_per_line(".+")),
 )

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from quorate.base.errors import QuorateError
 from quorate.cfs import audit
@@ -14,6 +15,7 @@ from quorate.history.files import apply_to_file, read_file
 from quorate.history.guest_configs import Update, apply_to_guest, owner_of
 from quorate.history.listing import Change, birth, moment, revisions_below
 from quorate.history.outcome import Outcome, outcome
+from quorate.history.reused_names import ReusedNames
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError, Row, contents
 from quorate.revisions.paths import guest_config, guest_of, is_identity
@@ -22,15 +24,23 @@ from quorate.schema.permissions import ROOT
 GUEST_SECONDS: Final = 60.0
 
 
+class Undo(NamedTuple):
+    edit: Edit
+    conflicts: list[str]
+    """Those that only the history shows."""
+
+
 class Applier:
     """``update``: see `apply_to_guest`. It acts as ``user``, and so do the other nodes."""
 
     def __init__(self, host: Host, db: Database, user: str, update: Update | None) -> None:
         self._host, self._db, self._user, self._update = host, db, user, update
 
-    def all_or_none(self, edits: Sequence[Edit], *, dry_run: bool) -> tuple[bool, list[Outcome]]:
+    def all_or_none(self, undos: Sequence[Undo], *, dry_run: bool) -> tuple[bool, list[Outcome]]:
         """Return whether it went beyond the check, and the outcomes."""
-        planned = self.each(edits, dry_run=True)
+        planned = self.each(edits := [each.edit for each in undos], dry_run=True)
+        for result, each in zip(planned, undos, strict=True):
+            result["conflicts"] = each.conflicts or result["conflicts"]
         if dry_run or any(each["conflicts"] for each in planned):
             return False, planned
         return True, self.each(edits, dry_run=False)
@@ -83,20 +93,22 @@ class Applier:
             self._host.cfs.write(path, new or old or b"")
 
 
-def reverting(db: Database, change: Change) -> list[Edit]:
+def reverting(db: Database, change: Change) -> list[Undo]:
     if not change.files:
         raise HistoryError(f"change '{change.id}' has not changed the configuration")
-    edits = []
-    for span in change.files:
+    undos, names, made = [], ReusedNames(db), [span.edit() for span in change.files]
+    renamed = {each.source: each.path for each in made if each.target is None and guest_config(each.path)}
+    for span, (path, source, target, moved_from) in zip(change.files, made, strict=True):
         _require_same_guest(db, span.first)
-        edit = span.edit()
-        edits.append(
-            Edit(edit.moved_from or edit.path, edit.target, edit.source, edit.moved_from and edit.path)
-        )
-    return edits
+        if source is None and guest_config(path) and (former := renamed.get(target)):
+            command = shlex.join(["mv", "-n", f"/etc/pve/{path}", f"/etc/pve/{former}"])
+            raise HistoryError(f"the history does not change a guest's ID: run {command}")
+        edit = Edit(moved_from or path, target, source, moved_from and path)
+        undos.append(Undo(edit, names.conflicts(edit, span.last["version"], is_whole=False)))
+    return undos
 
 
-def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Edit]:
+def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Undo]:
     """Without a time: a file's previous content, or what a directory's last deletion has removed."""
     rows = [row for row in revisions_below(db, path) if not is_identity(row["path"])]
     if not rows:
@@ -115,16 +127,17 @@ def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Edi
         rows, key=lambda row: (row["time"], row["old"] is None and bool(guest_config(row["path"])))
     ):
         first.setdefault(subject_of(row["path"]), row)
-    edits = []
+    undos, names = [], ReusedNames(db)
     for row in (each for each in first.values() if each["old"] is not None):
         revision = db.execute("SELECT * FROM revisions WHERE id = ?", (row["id"],)).fetchone()
         if at is not None:
             _require_unpruned(db, revision)
         _require_same_guest(db, revision)
-        edits.append(Edit(row["path"], read_file(host, row["path"]), contents(revision)[0]))
-    if not edits:
+        edit = Edit(row["path"], read_file(host, row["path"]), contents(revision)[0])
+        undos.append(Undo(edit, names.conflicts(edit, revision["version"], is_whole=True)))
+    if not undos and at is None:
         raise HistoryError(f"'{path}' has no earlier content to restore; see 'pvecm history --path {path}'")
-    return edits
+    return undos
 
 
 def to_json(edit: Edit) -> dict[str, Any]:

@@ -129,12 +129,13 @@ def insert(db: Database, table: str, values: Mapping[str, object]) -> int:
 
 
 def put_change(db: Database, values: Mapping[str, Any]) -> None:
-    """Add an audit record, or complete it with its task and result."""
+    """Add an audit record, or complete it with its task, guest and result."""
     row = {key: values.get(key) for key in CHANGE_COLUMNS}
     if row["time"] is not None:
         insert(db, "changes", row)
     db.execute(
-        "UPDATE changes SET task = coalesce(task, :task), result = coalesce(:result, result) WHERE id = :id",
+        "UPDATE changes SET task = coalesce(task, :task), vmid = coalesce(vmid, :vmid),"
+        " result = coalesce(:result, result) WHERE id = :id",
         row,
     )
 

@@ -50,3 +50,13 @@ def guest_config(path: str) -> tuple[str, str, int] | None:
 def guest_of(path: str) -> int | None:
     match = _CONFIG.fullmatch(path) or _OF_GUEST.fullmatch(path)
     return int(match[match.lastindex or 0]) if match else None
+
+
+def recorded_name(path: str) -> str:
+    """Return a path as the history has it: bytes that are not UTF-8 are escaped."""
+    return path.encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
+def stored_name(path: str) -> str:
+    """Reverse `recorded_name`."""
+    return re.sub(r"\\x([89a-f][0-9a-f])", lambda match: chr(0xDC00 + int(match[1], 16)), path)

@@ -114,7 +114,7 @@ class Writer:
             change = new.author.change
             self._authored.setdefault(new.author, []).append((new.path, pending.first, new.version))
         else:
-            change = _derived_id(new.writer, new.time)
+            change = derived_id(new.writer, new.time)
         row = {
             "path": new.path,
             "vmid": guest_of(new.path),
@@ -161,7 +161,7 @@ class Writer:
                 _Pending(old, new, new.version),
                 gap=number,
                 time=now,
-                change=_derived_id(start, snapshot.version, now),
+                change=derived_id(start, snapshot.version, now),
                 verdict=OPEN if is_member and old.version and not is_identity(new.path) else None,
             )
             # When it was deleted is unknown. The nodes that saw the deletion answer for it.
@@ -228,6 +228,6 @@ class Writer:
         )
 
 
-def _derived_id(*numbers: int) -> str:
+def derived_id(*numbers: int) -> str:
     """The same on every node. Without an author, what one node wrote in one second is one change."""
     return hashlib.sha256(repr(numbers).encode()).hexdigest()[:12]

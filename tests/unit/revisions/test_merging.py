@@ -95,6 +95,14 @@ def test_guest_gets_only_harmless_updates(now, earlier, expected):
         assert sent == {**expected, "digest": sent["digest"]}
 
 
+@pytest.mark.parametrize("now", [b"\xef\xbb\xbfcores: 1\nname: a\n", b"cores: 1\r\nname: a\r\n"])
+def test_root_reverts_what_an_editor_did_to_the_encoding(now):
+    cfs = SimpleNamespace(guests_fresh=lambda: {100: Guest("n1", "qemu")}, read=lambda _: now)
+    host, edit = SimpleNamespace(node="n1", cfs=cfs), Edit(VM, now, text("cores: 1|name: a"))
+    result = apply_to_guest(host, edit, pytest.fail, dry_run=True, is_root=True)
+    assert (result["action"], result["conflicts"]) == ("changed", [])
+
+
 def test_difference_names_the_section_and_escapes_control_characters():
     old = "dir: a|\tone|\ttwo|\tthree|\tfour"
     lines = difference(Edit("storage.cfg", text(old), text(f"{old}\x1b[2J")))
@@ -124,8 +132,8 @@ def test_only_root_restores_an_overwritten_config_as_a_whole(now, is_root):
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
     [
-        ("acl:1:/vms/1:a@pve:NoAccess:", "", ["a@pve loses NoAccess on /vms/1"]),
-        ("acl:1:/vms:a@pve:NoAccess:", "acl:0:/vms:a@pve:NoAccess:", ["a@pve loses NoAccess below /vms"]),
+        ("acl:1:/vms/1:a@pve:NoAccess:", "", ["a@pve gains privileges on /vms/1"]),
+        ("acl:1:/vms:a@pve:NoAccess:", "acl:0:/vms:a@pve:NoAccess:", ["a@pve gains privileges below /vms"]),
         ("acl:0:/vms:a@pve:PVEAdmin:", "acl:1:/vms:a@pve:PVEAdmin:", ["a@pve as PVEAdmin below /vms"]),
         ("token:a@pve!ci:0:1::", "token:a@pve!ci:0:0::", ["token a@pve!ci without privilege separation"]),
         ("token:a@pve!ci:5:1::", "token:a@pve!ci:0:1::", ["token a@pve!ci"]),
@@ -133,13 +141,19 @@ def test_only_root_restores_an_overwritten_config_as_a_whole(now, is_root):
     ],
 )
 def test_lifted_restriction_gives_access_and_an_added_one_does_not(before, after, expected):
-    narrow, wide = (text(f"user:a@pve:1:0::::::|{each}") for each in (before, after))
+    narrow, wide = (text(f"user:a@pve:1:0::::::|acl:1:/:a@pve:PVEAdmin:|{each}") for each in (before, after))
     assert access_given(Edit("user.cfg", narrow, wide)) == expected
     assert access_given(Edit("user.cfg", wide, narrow)) == []
 
 
+def test_removing_a_rule_that_hid_a_wider_one_gives_access():
+    after = text("user:a@pve:1:0::::::|acl:1:/:a@pve:PVEAdmin:")
+    before = after + b"acl:1:/vms:a@pve:PVEAuditor:\n"
+    assert access_given(Edit("user.cfg", before, after)) == ["a@pve gains privileges on /vms"]
+
+
 def test_leaving_a_denied_group_gives_access_unless_the_user_is_deleted():
-    before = text("user:a@pve:1:0::::::|group:g:a@pve::|acl:1:/vms/1:@g:NoAccess:")
+    before = text("user:a@pve:1:0::::::|group:g:a@pve::|acl:1:/:a@pve:PVEAdmin:|acl:1:/vms/1:@g:NoAccess:")
     after = before.replace(b"g:a@pve", b"g:")
-    assert access_given(Edit("user.cfg", before, after)) == ["a@pve loses NoAccess on /vms/1"]
+    assert access_given(Edit("user.cfg", before, after)) == ["a@pve gains privileges on /vms/1"]
     assert access_given(Edit("user.cfg", before, b"")) == []

@@ -12,55 +12,20 @@ from quorate.cfs.guest_records.table import RECORDS
 from quorate.history import losses, undo
 from quorate.history.edits import spans
 from quorate.history.listing import Filter, Reader, birth
-from quorate.pmxcfs.base.wire import FsMessage, FsOp
+from quorate.pmxcfs.base.wire import FsOp
 from quorate.pmxcfs.daemon.authors import Authors
 from quorate.pmxcfs.tree.feed import Feed
-from quorate.pmxcfs.tree.tree import Tree
 from quorate.revisions import gaps, retention
 from quorate.revisions.database import HistoryError, connect, contents
-from quorate.revisions.events import OVERLOAD, Author, Notice
+from quorate.revisions.events import OVERLOAD
 from quorate.revisions.paths import is_recorded
 from quorate.revisions.recorder import Recorder
-from quorate.revisions.writer import BURST, Batch, Writer
+from quorate.revisions.writer import BURST
+from tests.unit.revisions import recorded_node
+from tests.unit.revisions.recorded_node import MOVED, VM, Node
 
-VM, MOVED = (f"nodes/{node}/qemu-server/100.conf" for node in ("n1", "n2"))
+node = recorded_node.node  # a fixture
 DAY = 86400
-
-
-class Node:
-    def __init__(self, db):
-        self.db, self.tree, self.now = db, Tree.new(1), 1000
-        for path in ("priv", "ha", "backup-status", "nodes", "nodes/n1", "nodes/n2", VM[:-9], MOVED[:-9]):
-            self.apply(FsOp.MKDIR, path)
-        for path in (VM, "corosync.conf"):
-            self.put(path, b"first")
-        self.tree.feed = Feed(self.tree.root, lambda thread: Author(f"by {thread}"))
-        self.store()
-
-    def apply(self, op, path, to="", data=b""):
-        assert self.tree.apply(FsMessage(op, path.encode(), to.encode(), data, 0, True), 1, self.now, 0) >= 0
-
-    def put(self, path, data):
-        self.apply(FsOp.CREATE, f"{path}.tmp.7")
-        self.apply(FsOp.WRITE, f"{path}.tmp.7", data=data)
-        self.apply(FsOp.RENAME, f"{path}.tmp.7", path)
-
-    def store(self, *notices):
-        events = [*self.tree.feed.take(self.tree.root), *(Notice("n1", each) for each in notices)]
-        Writer(self.db).write(Batch(events, self.tree.root.version, 0, self.now, 1, {1: "n1"}))
-        self.now += 1
-
-    def rows(self, path="*"):
-        self.store()
-        return self.db.execute(
-            "SELECT * FROM revisions WHERE path GLOB ? ORDER BY version", (path,)
-        ).fetchall()
-
-
-@pytest.fixture
-def node():
-    with closing(connect(None, create=True)) as db:
-        yield Node(db)
 
 
 def test_replacement_is_one_revision_with_the_content_from_before_the_history(node):
@@ -296,7 +261,7 @@ def test_revision_from_the_future_does_not_hide_a_later_deletion(skewed, tmp_pat
     skewed.apply(FsOp.DELETE, VM)
     skewed.store()
     (host := host_with()).cfs.root = tmp_path
-    assert [each.target for each in undo.restoring(host, skewed.db, VM, None)] == [b"name: future"]
+    assert [each.edit.target for each in undo.restoring(host, skewed.db, VM, None)] == [b"name: future"]
     assert [*losses.vanished(host, skewed.db)] == [100]
 
 

@@ -24,12 +24,13 @@ from quorate.history.listing import Change, Filter, Reader, revisions_below
 from quorate.history.outcome import Outcome, outcome
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError
-from quorate.revisions.paths import guest_config
+from quorate.revisions.paths import guest_config, guest_of, recorded_name
 from quorate.schema import ApiError, Context
 from quorate.schema.parameters import VERIFICATION_FAILED, verified
 from quorate.schema.permissions import ROOT
 
 _LINKS: Final = {"local": "", "qemu-server": "/qemu-server", "lxc": "/lxc"}
+_REFUSED: Final = "Permission check failed"
 _UNCERTAIN: Final = "possibly: no node that has seen the other side's changes could be asked"
 
 
@@ -56,6 +57,9 @@ def show(ctx: Context, change: str) -> object:
 def revert(ctx: Context, change: str, dry_run: bool = False) -> object:
     with peers.completed(_host(ctx)) as (db, warnings):
         found = _find(_reader(ctx, db), change)
+        guests = {guest_of(each.path) for each in found.files}
+        if (record := audit.CURRENT.get()) and len(guests) == 1:
+            record.send({"vmid": guests.pop()}, is_running=True)
         are_options = all(guest_config(each.path) and each.action == "changed" for each in found.files)
         if ctx.user != ROOT and not (found.is_whole and are_options):
             raise ApiError(
@@ -67,10 +71,12 @@ def revert(ctx: Context, change: str, dry_run: bool = False) -> object:
 def restore(ctx: Context, path: str, at: str | None = None, dry_run: bool = False) -> object:
     when = None if at is None else _time("at", at)
     with peers.completed(host := _host(ctx)) as (db, warnings):
-        edits = undo.restoring(host, db, _relative(ctx, path), when)
+        undos = undo.restoring(host, db, _relative(ctx, path), when)
         if when is not None:
             warnings += _reader(ctx, db).gaps(when + 1, when)
-        return {"files": _apply(ctx, db, edits, dry_run), "warnings": warnings}
+        if not undos:
+            warnings.append("no file that existed at that time has changed since")
+        return {"files": _apply(ctx, db, undos, dry_run), "warnings": warnings}
 
 
 def dropped(ctx: Context, path: str = "") -> object:
@@ -130,13 +136,13 @@ def answer_peer(ctx: Context, request: Mapping[str, Any]) -> object:
     ]
 
 
-def _apply(ctx: Context, db: Database, edits: Sequence[Edit], dry_run: bool) -> list[Outcome]:
+def _apply(ctx: Context, db: Database, undos: Sequence[undo.Undo], dry_run: bool) -> list[Outcome]:
     applier = undo.Applier(_host(ctx), db, ctx.user, partial(_update, ctx))
-    has_begun, results = applier.all_or_none(edits, dry_run=dry_run)
+    has_begun, results = applier.all_or_none(undos, dry_run=dry_run)
     conflicts = [f"{each['path']}: {text}" for each in results for text in each["conflicts"]]
     if conflicts and not dry_run:
         raise ApiError(
-            500,
+            403 if any(_REFUSED in each for each in conflicts) else 500,
             "\n".join(["not everything was applied:" if has_begun else "nothing was changed:", *conflicts]),
         )
     return results
@@ -152,7 +158,7 @@ def _update(ctx: Context, kind: str, vmid: int, parameters: dict[str, str], dry_
     values = verified(given, operation.parameters, words=True)
     if ctx.user != ROOT:
         if (refusal := operation.permission.refusal(Caller.of(ctx), values)) is not None:
-            raise ApiError(403, f"Permission check failed ({refusal})")
+            raise ApiError(403, f"{_REFUSED} ({refusal})")
         if names := operation.root_only & given.keys():
             raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(names, ONLY_ROOT))
     (replace(operation, handler=module.rehearse) if dry_run else operation).call(ctx, given, words=True)
@@ -183,7 +189,7 @@ def _is_below(ctx: Context, path: str, directory: str) -> bool:
 
 
 def _relative(ctx: Context, path: str) -> str:
-    name = posixpath.normpath(f"/{path.lstrip('/')}") + "/"
+    name = posixpath.normpath(f"/{recorded_name(path).lstrip('/')}") + "/"
     first, _, rest = name.removeprefix("/etc/pve/").lstrip("/").partition("/")
     first = f"nodes/{ctx.node}{_LINKS[first]}" if first in _LINKS else first
     return f"{first}/{rest}".strip("/")

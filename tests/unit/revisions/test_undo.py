@@ -1,0 +1,141 @@
+"""An undo applies only to the guests, users and entries that the change was about."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.history import losses, undo
+from quorate.history.listing import Reader, birth
+from quorate.pmxcfs.base.wire import FsOp
+from quorate.revisions.database import HistoryError, put_change
+from quorate.revisions.paths import recorded_name, stored_name
+from quorate.revisions.writer import derived_id
+from tests.unit.revisions import recorded_node
+from tests.unit.revisions.recorded_node import VM
+
+node = recorded_node.node  # a fixture
+
+AL = "user:al@pve:1:0::::::\n"
+POOL = "pool:p::{}::\n".format
+STORAGE = "dir: nas\n\tpath {}\n\tprune-backups keep-last={}\n".format
+MARKED = "meta: ctime=7\nsmbios1: uuid={}\nname: {}\n".format
+
+
+def change(node, files, operation="PUT /"):
+    """Write or delete these files as one change, and return its ID."""
+    for path, text in files if isinstance(files, list) else files.items():
+        node.apply(FsOp.DELETE, path) if text is None else node.put(path, text.encode())
+    name = derived_id(1, node.now)
+    node.store()
+    put_change(node.db, {"id": name, "time": node.now, "program": "sh", "operation": operation})
+    return name
+
+
+def reader(node):
+    return Reader(node.db, None, SimpleNamespace(user="root@pam"))
+
+
+def conflicts(node, name):
+    undos = undo.reverting(node.db, reader(node).change(name))
+    return sorted({text.partition(" is ")[0] for each in undos for text in each.conflicts})
+
+
+def host(root, *guests):
+    members = SimpleNamespace(nodes={})
+    cfs = SimpleNamespace(root=root, guests_fresh=lambda: dict.fromkeys(guests), members=lambda: members)
+    return SimpleNamespace(node="n1", cfs=cfs)
+
+
+@pytest.mark.parametrize(
+    ("path", "before", "after"),
+    [
+        ("user.cfg", f"{AL}acl:1:/vms/100:al@pve:PVEVMAdmin:\n", AL),
+        ("user.cfg", POOL(100), POOL("")),
+        ("replication.cfg", "local: 100-0\n\ttarget n2\n", ""),
+        ("ha/resources.cfg", "vm: 100\n", ""),
+        ("jobs.cfg", "vzdump: j\n\tvmid 100,101\n", "vzdump: j\n\tvmid 101\n"),
+    ],
+)
+def test_settings_of_a_former_guest_do_not_reach_the_next_one(node, tmp_path, path, before, after):
+    change(node, {path: before})
+    removal = change(node, {path: after})
+    (tmp_path / path).parent.mkdir(exist_ok=True)
+    (tmp_path / path).write_text(after)
+    assert conflicts(node, removal) == []
+    change(node, {VM: None})
+    change(node, {VM: "lock: create\n"})
+    assert conflicts(node, removal) == ["guest '100'"]
+    (restored,) = undo.restoring(host(tmp_path), node.db, path, None)
+    assert ["guest '100'" in each for each in restored.conflicts] == [True]
+
+
+def test_permission_that_preceded_the_first_guest_with_its_id_can_be_reverted(node):
+    grant = change(node, {"user.cfg": f"{AL}acl:1:/vms/200:al@pve:PVEVMAdmin:\n"})
+    change(node, {VM.replace("100", "200"): "lock: create\n"})
+    assert conflicts(node, grant) == []
+
+
+@pytest.mark.parametrize(
+    ("path", "content"),
+    [
+        ("priv/shadow.cfg", "al:$5$old:\n"),
+        ("priv/token.cfg", "al@pve!ci secret\n"),
+        ("priv/tfa.cfg", '{"users": {"al@pve": {"totp": []}}}'),
+    ],
+)
+def test_credentials_of_a_former_user_do_not_reach_the_next_one(node, path, content):
+    change(node, {"user.cfg": AL, path: content})
+    removal = change(node, {path: ""})
+    change(node, {"user.cfg": ""})
+    change(node, {"user.cfg": AL}, "POST /cluster/history/revert")
+    change(node, {"user.cfg": None}, None)
+    change(node, {"user.cfg": AL}, None)
+    assert conflicts(node, removal) == []
+    change(node, {"user.cfg": ""})
+    change(node, {"user.cfg": AL})
+    assert conflicts(node, removal) == ["user 'al@pve'"]
+
+
+def test_retention_of_a_former_storage_does_not_reach_the_next_one(node, tmp_path):
+    change(node, {"storage.cfg": STORAGE("/a", 3)})
+    raised, then = change(node, {"storage.cfg": STORAGE("/a", 9)}), node.now - 1
+    change(node, {"storage.cfg": ""})
+    change(node, {"storage.cfg": STORAGE("/b", 9)})
+    assert conflicts(node, raised) == ["entry 'nas'"]
+    (whole,) = undo.restoring(host(tmp_path), node.db, "storage.cfg", then)
+    assert (whole.edit.target, whole.conflicts) == (STORAGE("/a", 9).encode(), [])
+
+
+def test_editor_that_unlinks_the_config_creates_no_guest(node):
+    edit = change(node, [(VM, None), (VM, "second")], None)
+    assert (birth(node.db, 100), conflicts(node, edit)) == (None, [])
+
+
+@pytest.mark.parametrize(("uuid", "is_new"), [("a1", False), ("b2", True)])
+def test_config_that_returns_after_an_edit_elsewhere_is_recognized(node, uuid, is_new):
+    for text in (MARKED("a1", "old"), None, MARKED(uuid, "new")):
+        change(node, {VM: text}, None)
+    assert bool(birth(node.db, 100)) == is_new
+
+
+def test_config_under_another_id_has_vanished_and_is_moved_back(node, tmp_path):
+    other = VM.replace("100", "299")
+    change(node, {VM: "name: a"})
+    node.apply(FsOp.RENAME, VM, other)
+    with pytest.raises(HistoryError, match=f"mv -n /etc/pve/{other} /etc/pve/{VM}"):
+        conflicts(node, change(node, {}, None))
+    assert [each.edit.target for each in undo.restoring(host(tmp_path), node.db, VM, None)] == [b"name: a"]
+    assert [*losses.vanished(host(tmp_path, 299), node.db)] == [100]
+
+
+def test_changed_id_of_a_change_is_named(node):
+    name = change(node, {VM: "second"})
+    node.db.execute("DELETE FROM changes")
+    node.db.execute("UPDATE revisions SET change = 'abc'")
+    with pytest.raises(HistoryError, match="now listed as abc"):
+        reader(node).change(name)
+
+
+def test_name_that_is_not_utf_8_is_restored_as_it_was():
+    assert recorded_name("é/l\udce9") == "é/l\\xe9"
+    assert stored_name("é/l\\xe9") == "é/l\udce9"
