@@ -1,7 +1,9 @@
 """How a prediction queries storages, and which files it finds in QEMU's command line."""
 
 import shlex
+import subprocess
 import threading
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -45,6 +47,18 @@ def test_image_must_be_accessible(survey, tmp_path, monkeypatch):
     monkeypatch.setattr("os.access", lambda *_: False)
     with pytest.raises(StorageError, match=r"disk-0\.raw' is not writable"):
         survey.volume(VOLUMES[0], writable=True)
+
+
+@pytest.mark.parametrize("is_replica", [True, False])
+def test_linked_clone_needs_its_base_unless_it_has_arrived_as_a_full_disk(
+    survey, tmp_path, monkeypatch, is_replica
+):
+    (image := tmp_path / "var/lib/vz/images/101/vm-101-disk-0.qcow2").parent.mkdir(parents=True)
+    backing = [] if is_replica else ["-u", "-F", "raw", "-b", "../100/base-100-disk-0.raw"]
+    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", *backing, image, "1M"], check=True)
+    monkeypatch.setattr(DirectoryDriver, "check_serving", lambda _: None)
+    with nullcontext() if is_replica else pytest.raises(VolumeMissingError, match="base-100"):
+        survey.volume("local:100/base-100-disk-0.raw/101/vm-101-disk-0.qcow2")
 
 
 def test_block_storage_is_listed_once_and_no_volume_is_activated(survey, monkeypatch):

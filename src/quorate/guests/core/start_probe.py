@@ -24,6 +24,7 @@ from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.replicas.alterations import check_not_overwritten, check_not_truncated
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
+from quorate.storage.volumes import backing_file
 
 STORAGE_TIMEOUT: Final = 20.0
 """Seconds that a prediction waits for one query. A storage that exceeds it gets no further ones."""
@@ -121,7 +122,8 @@ class Survey(Probe):
             with suppress(OSError):  # `check_exists` explains it
                 location.path.stat()
                 driver.check_access(volume, writable=writable, renew_beacon=self._renews_beacons)
-                if volume.base is not None and volume.format == "qcow2":
+                # The replica of a linked clone has its name, but is a full disk
+                if volume.base is not None and volume.format == "qcow2" and backing_file(location.path):
                     self.volume(f"{storage}:{volume.base}")
                 return
         if volid not in self._query(storage, "list", lambda: {row["volid"] for row in driver.list_volumes()}):
