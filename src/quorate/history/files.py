@@ -61,9 +61,10 @@ def apply_to_file(host: Host, edit: Edit, *, dry_run: bool, partly: bool = False
             return outcome(edit, [*changed_again(conflicts), *faults])
         if not dry_run and content != current:
             _write(host, result)
-    return outcome(
-        result, changed_again(conflicts), [f"gives access: {each}" for each in access_given(result)]
-    )
+    notes = [f"gives access: {each}" for each in access_given(result)]
+    if conflicts and content != current:
+        notes.append(f"the other entries {'would be' if dry_run else 'were'} applied")
+    return outcome(result, changed_again(conflicts), notes)
 
 
 def read_file(host: Host, path: str) -> bytes | None:

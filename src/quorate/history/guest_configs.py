@@ -115,9 +115,11 @@ def _recreate(host: Host, edit: Edit, dry_run: bool) -> Outcome:
         if not (conflicts or dry_run):
             host.cfs.make_directory(edit.path.rpartition("/")[0])
             host.cfs.write(edit.path, edit.target)
-    notes = (
-        [] if node == host.node else [f"its volumes were not checked, since node '{node}' cannot be asked"]
-    )
+    notes = []
+    if node not in (host.node, *host.cfs.members().nodes):
+        notes.append(f"node '{node}' was removed or renamed: move the file to the node that has its disks")
+    elif node != host.node:
+        notes.append(f"its volumes were not checked, since node '{node}' cannot be asked")
     return outcome(Edit(edit.path, None, edit.target), conflicts, notes)
 
 

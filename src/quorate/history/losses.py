@@ -16,6 +16,7 @@ from quorate.config.lines import decode, encode
 from quorate.guests.core.lifecycle import INTERRUPTED
 from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
+from quorate.history.files import read_file
 from quorate.history.grants import access_given
 from quorate.history.listing import is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
@@ -40,12 +41,15 @@ class Loss(NamedTuple):
     contested: Sequence[int] = ()
     """The VMIDs that meant another guest on each side of its split."""
 
-    def consequences(self) -> list[str]:
+    def consequences(self, host: Host) -> list[str]:
+        """Leave out the access that was removed again, as by a `reapply` that met a conflict elsewhere."""
         path, source, target, _ = self.edit
         if config := guest_config(path):
             texts = {"created": "has vanished", "deleted": "is back", "moved": "is back on its former node"}
             return [f"guest {config[2]} {texts[self.edit.action]}"] if self.edit.action in texts else []
-        return [f"access is back: {printable(each)}" for each in access_given(Edit(path, target, source))]
+        returned = access_given(Edit(path, target, source))
+        present = {*access_given(Edit(path, target, read_file(host, path)))} if returned else set()
+        return [f"access is back: {printable(each)}" for each in returned if each in present]
 
     def to_json(self) -> list[Any]:
         return [to_json(self.edit), self.keys, self.is_certain, *self.contested]
@@ -131,6 +135,14 @@ def vanished(host: Host, db: Database) -> dict[int, Row]:
         if row["path"].split("/")[1] in members and values and values.get("lock") not in INTERRUPTED:
             found[row["vmid"]] = row
     return found
+
+
+def vanished_from(host: Host, node: str) -> dict[int, str]:
+    """Return the paths of a node's `vanished` configs; none without a history."""
+    with suppress(HistoryError), opened(host.settings.history) as db:
+        paths = {vmid: row["path"] for vmid, row in sorted(vanished(host, db).items())}
+        return {vmid: path for vmid, path in paths.items() if path.split("/")[1] == node}
+    return {}
 
 
 def missing_guests(host: Host) -> set[int]:

@@ -1,4 +1,4 @@
-"""Finds the names in an edit that have since been given to another guest, user or entry.
+"""Finds the names in an edit that have since been given to another guest, user, volume or entry.
 
 Equal text does not make them the same: an undo would hand one's permissions or settings to the other.
 """
@@ -15,12 +15,16 @@ from typing import Any, Final, NamedTuple
 
 from quorate.access.store import SHADOW, TOKENS, USERS
 from quorate.access.users import parse_user_config, split_token
+from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
+from quorate.guests.core.replicas.entries import entries
 from quorate.history.edits import Edit, printable, spans
 from quorate.history.listing import birth, moment, revisions_after
 from quorate.history.merging import SECTION_FILES
-from quorate.revisions.database import Database, Row
+from quorate.revisions.database import Database, Row, contents
+from quorate.revisions.paths import guest_config
+from quorate.storage.names import guest_of
 
 NAMING_GUESTS: Final = re.compile(r"(ha/(resources|rules)|jobs|replication)\.cfg.*|vzdump\.cron")
 _STORAGES: Final = "storage.cfg"
@@ -48,6 +52,8 @@ class ReusedNames:
 
         ``is_whole``: it replaces the file, so the entries that it removes or defines do not matter.
         """
+        if config := guest_config(edit.path):
+            return [*self._replaced_volumes(config[2], edit, version)]
         names = {*_changed(edit.path, edit.source, edit.target)}
         if is_whole:
             names = {each for each in names if each.kind != "entry" or each.file != edit.path}
@@ -59,6 +65,24 @@ class ReusedNames:
             for name in sorted(names)
             if (row := self._creation(name, version))
         ]
+
+    def _replaced_volumes(self, vmid: int, edit: Edit, version: int) -> Iterator[str]:
+        """An operation that takes a volume out of the config frees its name for the next one."""
+        added = _volumes(edit.target, attached=True) - _volumes(edit.source, attached=True)
+        wanted = {each for each in added if guest_of(each) == vmid}  # it does not delete others
+        rows = self._db.execute(
+            "SELECT r.* FROM revisions r JOIN changes c ON c.id = change WHERE r.vmid = ? AND version >= ?"
+            " AND path LIKE 'nodes/%' AND new IS NOT NULL AND operation NOT LIKE '%/cluster/history/%'",
+            (vmid, version),
+        )
+        for row in rows if wanted else ():
+            old, new = map(_volumes, contents(row))
+            for volume in sorted(wanted & old - new):
+                wanted.remove(volume)
+                yield (
+                    f"change {row['change']} has deleted or moved '{printable(volume)}'."
+                    " If a volume has that name now, check it and attach it yourself"
+                )
 
     def _creation(self, name: Name, version: int) -> Row | None:
         if name.file:
@@ -90,6 +114,15 @@ def added_numbers(old: bytes | None, new: bytes | None) -> set[int]:
     """Return the possible VMIDs that one of the `NAMING_GUESTS` gains."""
     before, after = (Counter(re.findall(rb"\b\d{3,9}\b", each or b"")) for each in (old, new))
     return {*map(int, after - before)}
+
+
+def _volumes(content: bytes | None, *, attached: bool = False) -> set[str]:
+    """Snapshots and pending changes also keep a volume."""
+    file = GuestFile(decode(content or b""))
+    sections = [file.current, *(() if attached else (file[name] for name in file))]
+    return {
+        each.volume for part in sections for each in entries(part.values) if each.is_attached or not attached
+    }
 
 
 def _defined(file: str, content: bytes | None) -> set[Name]:

@@ -120,6 +120,9 @@ def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Und
         rows = [row for row in rows if row["change"] == rows[-1]["change"]]
         rows = rows if rows[0]["old"] is not None else rows[-1:]
     else:
+        guests = host.cfs.guests_fresh()
+        # The config of a guest that has moved on was not deleted
+        rows = [row for row in rows if subject_of(row["path"]) not in guests or row["new"] is not None]
         last = next((row["change"] for row in reversed(rows) if row["new"] is None), None)
         rows = [row for row in rows if row["change"] == last and read_file(host, row["path"]) is None]
     first: dict[int | str, Row] = {}

@@ -14,6 +14,7 @@ from quorate.guests.workflows.cluster_actions import command_on, start_job
 from quorate.ha.fencing.confirm import confirm_off, require_confirmable
 from quorate.ha.fencing.confirmations import powered_off
 from quorate.ha.fencing.votes import read_trust
+from quorate.history.losses import vanished_from
 from quorate.node.host import Host
 from quorate.noderecovery.facts import Facts
 from quorate.noderecovery.orders import ADOPT, PUT_BACK, Order
@@ -35,6 +36,8 @@ def recover_node(host: Host, request: Request) -> None:
     if not (request.confirm_off or request.dry_run):
         raise ClusterError(f"make sure that {node} is switched off, then pass '--confirm-off 1'")
     guests = local_guests(host.cfs, node, host.out.warning)
+    for vmid, path in vanished_from(host, node).items():
+        host.out.warning(f"the config of guest {vmid} was deleted: run 'pvecm history restore {path}' first")
     if absent := sorted(request.vmids - {each.vmid for each in guests}):
         raise ClusterError(f"{node} has no guest {', '.join(map(str, absent))}")
     if not (guests := [each for each in guests if each.vmid in request.vmids or not request.vmids]):

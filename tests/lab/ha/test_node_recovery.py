@@ -37,6 +37,9 @@ qm create 201 {VM} --scsi0 local:0.0009765625; pvesr create-local-job 201-0 n2 -
 qm create 202 {VM} --scsi0 local:0.001 --scsi1 nas:0.001 --ide2 nas:cloudinit --protection 1
 qm create 203 {VM} --net0 virtio,bridge=vmbr7 --onboot 1
 qm create 204 {VM} --scsi0 local:0.001
+qm create 206 {VM} --scsi0 nas:0.001; rm /etc/pve/local/qemu-server/206.conf
+qm create 207 {VM} --scsi0 local:0.001,format=qcow2; qm template 207; qm clone 207 208; qm set 208 --onboot 1
+pvesr create-local-job 208-0 n2 --schedule 2099-01-01; pvesr run --id 208-0
 mkdir -p /etc/pve/firewall; printf '[RULES]\\nIN ACCEPT\\n' > /etc/pve/firewall/202.fw
 echo saved | dd of={DISK(202)} conv=notrunc
 vzdump 202 300 --storage nas --mode stop; pvesr run --id 201-0; pvesr disable 201-0
@@ -138,8 +141,11 @@ def test_hard_cases_and_the_return_of_the_node(lab, allow_warnings):
     assert "unused0" not in sh(n2, "qm config 201")
 
     output = sh(n1, f"{RECOVER} --from-backup 1 --target n2", fails=True)
-    for text in ("VM 200: running on n2", "shared storage are newer", "vmbr7", "guest 202, 203, 204\n"):
+    for text in ("VM 200: running on n2", "shared storage are newer", "vmbr7", "guest 202, 203, 204, 207\n"):
         assert text in output
+    assert "VM 208 (Copy-of-VM-207): running on n2" in output
+    assert "restore nodes/n3/qemu-server/206.conf" in output
+    assert "206.conf was deleted" in n1.run(["pvecm", "doctor"], check=False, timeout=300).stdout
     assert "VM 205: moved by HA" in output
     assert Ct(n2, 300).sh("cat /file /data/file") == "saved\nlater"
     assert "removed 'onboot'" in sh(n1, f"{RECOVER} --vmid 203 --start 0")
@@ -147,11 +153,12 @@ def test_hard_cases_and_the_return_of_the_node(lab, allow_warnings):
 
     n3.power_on()
     wait_writable(n3)
-    assert sh(n3, f"ls /etc/pve/local/qemu-server; head -n1 {DISK(202)}") == "204.conf\nlater\n"
-    lost = sh(n3, "pvesr lost; qm destroy 204")
+    assert sh(n3, f"ls /etc/pve/local/qemu-server; head -n1 {DISK(202)}") == "204.conf\n207.conf\nlater\n"
+    lost = sh(n3, "pvesr lost; qm destroy 204; mv /etc/pve/local/qemu-server/207.conf .")
     assert all(f"vm-{vmid}-disk-0" in lost for vmid in (201, 202, 300))
     sh(n2, "pvesr enable 201-0; pvesr run --id 201-0; pvesr delete 201-0 --force 1")
-    sh(n2, "ha-manager remove vm:205; pvesr delete 205-0 --force 1")
+    sh(n2, "ha-manager remove vm:205; pvesr delete 205-0 --force 1; pvesr delete 208-0 --force 1")
+    sh(n2, "pvecm history dismiss --path nodes/n3/qemu-server")
 
 
 def test_guide_and_web_interface(lab, allow_warnings, tmp_path):

@@ -5,13 +5,14 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.history import losses, undo
+from quorate.history.edits import Edit
 from quorate.history.listing import Reader, birth
 from quorate.pmxcfs.base.wire import FsOp
 from quorate.revisions.database import HistoryError, put_change
 from quorate.revisions.paths import recorded_name, stored_name
 from quorate.revisions.writer import derived_id
 from tests.unit.revisions import recorded_node
-from tests.unit.revisions.recorded_node import VM
+from tests.unit.revisions.recorded_node import MOVED, VM
 
 node = recorded_node.node  # a fixture
 
@@ -104,6 +105,33 @@ def test_retention_of_a_former_storage_does_not_reach_the_next_one(node, tmp_pat
     assert conflicts(node, raised) == ["entry 'nas'"]
     (whole,) = undo.restoring(host(tmp_path), node.db, "storage.cfg", then)
     assert (whole.edit.target, whole.conflicts) == (STORAGE("/a", 9).encode(), [])
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_volume_with_the_name_of_a_deleted_one_is_not_attached(node, is_deleted):
+    volume = "local:100/vm-100-disk-0.raw"
+    change(node, {VM: f"scsi0: {volume}"})
+    detached = change(node, {VM: f"unused0: {volume}"})
+    change(node, {VM: "name: a" if is_deleted else f"scsi1: {volume}"})
+    change(node, {VM: f"unused0: {volume}"})
+    assert ["has deleted or moved" in each for each in conflicts(node, detached)] == [True] * is_deleted
+
+
+def test_restore_of_a_nodes_directory_passes_over_guests_that_have_moved(node, tmp_path):
+    change(node, {(lost := VM.replace("100", "101")): "name: a"})
+    change(node, {lost: None}, None)
+    node.apply(FsOp.RENAME, VM, MOVED)
+    node.store()
+    assert [each.edit.path for each in undo.restoring(host(tmp_path, 100), node.db, "nodes/n1", None)] == [
+        lost
+    ]
+
+
+def test_access_that_was_removed_again_is_not_reported_as_back(tmp_path):
+    both = AL + AL.replace("al", "bo")
+    loss = losses.Loss(Edit("user.cfg", both.encode(), b""), (), True)
+    (tmp_path / "user.cfg").write_text(AL)
+    assert loss.consequences(host(tmp_path)) == ["access is back: user al@pve"]
 
 
 def test_editor_that_unlinks_the_config_creates_no_guest(node):

@@ -52,8 +52,8 @@ def check_history(host: Host) -> list[Trouble]:
 def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
     if not (found := losses.local_losses(db)):
         return
-    worst = [text for each in found for text in each.consequences()[:2]]
-    names = [*sorted(worst), *(f"'{printable(each.edit.path)}'" for each in found)]
+    worst = [text for each in found for text in each.consequences(host)[:2]]
+    names = [*sorted({*worst}), *dict.fromkeys(f"'{printable(each.edit.path)}'" for each in found)]
     more = f"; and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
     doubt = "" if any(each.is_certain for each in found) else ", possibly"
     yield Trouble(
@@ -65,9 +65,10 @@ def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
 
 
 def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
-    strays = {*without_config(host)}
+    strays, members = {*without_config(host)}, host.cfs.members().nodes
+    answered_for = {host.node, *(name for name, member in members.items() if not member.online)}
     for vmid, row in sorted(losses.vanished(host, db).items()):
-        if row["path"].split("/")[1] != host.node:
+        if row["path"].split("/")[1] not in answered_for:
             continue
         path, still = shlex.quote(row["path"]), "; its VM is still running" if vmid in strays else ""
         strays.discard(vmid)

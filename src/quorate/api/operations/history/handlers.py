@@ -80,8 +80,9 @@ def restore(ctx: Context, path: str, at: str | None = None, dry_run: bool = Fals
 
 
 def dropped(ctx: Context, path: str = "") -> object:
-    with peers.completed(_host(ctx)) as (db, warnings):
-        return {"files": [*map(_described, _losses(ctx, db, path, warnings))], "warnings": warnings}
+    with peers.completed(host := _host(ctx)) as (db, warnings):
+        files = [_described(host, each) for each in _losses(ctx, db, path, warnings)]
+        return {"files": files, "warnings": warnings}
 
 
 def reapply(ctx: Context, path: str = "", dry_run: bool = False) -> object:
@@ -105,7 +106,9 @@ def dismiss(ctx: Context, path: str = "") -> object:
         host,
         [*(key for each in found for key in each.keys), *((row["path"], row["version"]) for row in gone)],
     )
-    files = [*map(_described, found), *(outcome(Edit(row["path"], b"", None)) for row in gone)]
+    files = [_described(host, each) for each in found] + [
+        outcome(Edit(row["path"], b"", None)) for row in gone
+    ]
     return {"files": files, "warnings": warnings}
 
 
@@ -169,12 +172,12 @@ def _losses(ctx: Context, db: Database, path: str, warnings: list[str]) -> list[
     warnings += unasked
     return sorted(
         (each for each in found if _is_below(ctx, each.edit.path, path)),
-        key=lambda each: not each.consequences(),
+        key=lambda each: not each.consequences(_host(ctx)),
     )
 
 
-def _described(loss: losses.Loss) -> Outcome:
-    return outcome(loss.edit, notes=[*loss.consequences(), *([] if loss.is_certain else [_UNCERTAIN])])
+def _described(host: Host, loss: losses.Loss) -> Outcome:
+    return outcome(loss.edit, notes=[*loss.consequences(host), *([] if loss.is_certain else [_UNCERTAIN])])
 
 
 def _find(reader: Reader, change: str) -> Change:
