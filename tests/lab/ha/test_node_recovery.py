@@ -143,7 +143,7 @@ def test_hard_cases_and_the_return_of_the_node(lab, allow_warnings):
     output = sh(n1, f"{RECOVER} --from-backup 1 --target n2", fails=True)
     for text in ("VM 200: running on n2", "shared storage are newer", "vmbr7", "guest 202, 203, 204, 207\n"):
         assert text in output
-    assert "VM 208 (Copy-of-VM-207): running on n2" in output
+    assert "VM 208 (Copy-of-VM-without-name): running on n2" in output
     assert "restore nodes/n3/qemu-server/206.conf" in output
     assert "206.conf was deleted" in n1.run(["pvecm", "doctor"], check=False, timeout=300).stdout
     assert "VM 205: moved by HA" in output

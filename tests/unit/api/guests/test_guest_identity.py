@@ -85,6 +85,12 @@ def test_each_record_meets_its_fate(tenants, host, event):
     assert former_period(status.read_periods(cfs, 400), 6)
 
 
+def test_base_of_linked_clones_is_not_offered_as_lost_writes(host):
+    base = "local:400/base-400-disk-0.qcow2"
+    left_disks.record_left_disks(host.cfs, 400, "n2", [base, clone := f"{base}/401/vm-401-disk-0.qcow2"], 1)
+    assert [*left_disks.read_left_disks(host.cfs, 400, "n2")] == [clone]
+
+
 def test_records_follow_a_renamed_node(host):
     write_records(host)
     rename_node(host.cfs, "n2", "two")

@@ -7,6 +7,7 @@ as with a disabled job, or after a restore has given the guest other volumes. Ev
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Iterable
 
 from quorate.cfs.client import Cfs
@@ -21,7 +22,11 @@ def read_left_disks(cfs: Cfs, vmid: int, node: str) -> dict[str, int]:
 
 
 def record_left_disks(cfs: Cfs, vmid: int, node: str, volumes: Iterable[str], now: float) -> None:
-    _write(cfs, vmid, node, read_left_disks(cfs, vmid, node) | dict.fromkeys(volumes, int(now)))
+    """A template's volume is left out: nothing was written to it, and that node's linked clones need it."""
+    written = (
+        volid for volid in volumes if not re.split("[:/]", volid)[-1].startswith(("base-", "basevol-"))
+    )
+    _write(cfs, vmid, node, read_left_disks(cfs, vmid, node) | dict.fromkeys(written, int(now)))
 
 
 def forget_left_disks(cfs: Cfs, vmid: int, node: str, volumes: Collection[str]) -> None:
