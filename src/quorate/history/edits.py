@@ -23,6 +23,8 @@ class Edit(NamedTuple):
     source: bytes | None
     target: bytes | None
     moved_from: str = ""
+    undoes_hand_edit: bool = False
+    """No operation has changed the file since it had the ``target`` content."""
 
     @property
     def action(self) -> str:

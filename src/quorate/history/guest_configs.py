@@ -75,20 +75,28 @@ def _apply(host: Host, edit: Edit, update: Update | None, dry_run: bool, is_root
         raise HistoryError(f"the ID {vmid} is in use, by a guest on node '{guest.node}'")
     if guest.node != host.node:
         raise HistoryError(f"node '{guest.node}' of guest {vmid} is offline, or runs an older version")
-    edit = Edit(path, edit.source, edit.target)
-    is_repair = _is_wiped(current) and _is_wiped(edit.source) and _is_complete(edit.target)
+    edit = edit._replace(path=path, moved_from="")
+    is_repair = _is_complete(edit.target) and (
+        (is_wiped(current) and is_wiped(edit.source)) or (current == edit.source and _was_overwritten(edit))
+    )
     is_reformatting = current == edit.source and _meaning(edit.source) == _meaning(edit.target)
     if update is None or (is_root and (is_repair or is_reformatting)):
         return _overwrite(host, edit, dry_run)
     return _update(host, edit, current, update, dry_run)
 
 
-def _is_wiped(content: bytes | None) -> bool:
+def is_wiped(content: bytes | None) -> bool:
     """Return whether nothing of a created guest is left, as after ``>`` instead of ``>>``."""
-    file = _parse(content)
-    return not (
-        _volumes(file) or file.current.values.keys() & {"meta", "smbios1", "parent", "template", "lock"}
-    )
+    values = _parse(content).current.values
+    return not (any(entries(values)) or values.keys() & {"meta", "smbios1", "parent", "template", "lock"})
+
+
+def _was_overwritten(edit: Edit) -> bool:
+    """Return whether another guest's config was copied over this one."""
+    source, target = _parse(edit.source), _parse(edit.target)
+    if _volumes(source) or _volumes(target):
+        return edit.undoes_hand_edit and _volumes(source).isdisjoint(_volumes(target))
+    return edit.undoes_hand_edit and source.current.values.get("meta") != target.current.values.get("meta")
 
 
 def _meaning(content: bytes | None) -> object:

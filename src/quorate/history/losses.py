@@ -20,10 +20,11 @@ from quorate.history.files import read_file
 from quorate.history.grants import access_given
 from quorate.history.listing import is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
+from quorate.history.renames import Renames
 from quorate.history.reused_names import NAMING_GUESTS, added_numbers
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
-from quorate.revisions.database import Database, HistoryError, Row, contents, opened
+from quorate.revisions.database import Database, HistoryError, contents, opened
 from quorate.revisions.gaps import dropped_revisions
 from quorate.revisions.paths import guest_config, guest_of
 from quorate.revisions.verdicts import DROPPED
@@ -43,7 +44,7 @@ class Loss(NamedTuple):
 
     def consequences(self, host: Host) -> list[str]:
         """Leave out the access that was removed again, as by a `reapply` that met a conflict elsewhere."""
-        path, source, target, _ = self.edit
+        path, source, target = self.edit[:3]
         if config := guest_config(path):
             texts = {"created": "has vanished", "deleted": "is back", "moved": "is back on its former node"}
             return [f"guest {config[2]} {texts[self.edit.action]}"] if self.edit.action in texts else []
@@ -53,6 +54,16 @@ class Loss(NamedTuple):
 
     def to_json(self) -> list[Any]:
         return [to_json(self.edit), self.keys, self.is_certain, *self.contested]
+
+
+class Vanished(NamedTuple):
+    """The deletion of a guest's config. ``node`` is the present name of the one in ``path``."""
+
+    node: str
+    path: str
+    version: int
+    change: str
+    time: int
 
 
 def local_losses(db: Database) -> list[Loss]:
@@ -117,9 +128,9 @@ def settle(host: Host, keys: Iterable[tuple[str, int]]) -> None:
         peers.announce(host, {"settle": every[first : first + SETTLED_PER_NOTICE]})
 
 
-def vanished(host: Host, db: Database) -> dict[int, Row]:
+def vanished(host: Host, db: Database) -> dict[int, Vanished]:
     """Return the revision that deleted each config without destroying its guest."""
-    guests, members, found = host.cfs.guests_fresh(), {host.node, *host.cfs.members().nodes}, {}
+    guests, renames, found = host.cfs.guests_fresh(), cache(partial(Renames, host, db)), {}
     deleted = db.execute("SELECT path FROM heads WHERE path GLOB 'nodes/*.conf' AND typeof(content) = 'null'")
     for vmid in {guest_of(path) for (path,) in deleted} - {None, *guests}:
         row = db.execute(
@@ -132,16 +143,16 @@ def vanished(host: Host, db: Database) -> dict[int, Row]:
         if row is None or row["new"] is not None or row["operation"] or row["is_settled"]:
             continue
         values = GuestFile(decode(contents(row)[0] or b"")).current.values
-        if row["path"].split("/")[1] in members and values and values.get("lock") not in INTERRUPTED:
-            found[row["vmid"]] = row
+        node = renames().path(row["path"]).split("/")[1]
+        if node in renames().members and values and values.get("lock") not in INTERRUPTED:
+            found[row["vmid"]] = Vanished(node, row["path"], row["version"], row["change"], row["time"])
     return found
 
 
 def vanished_from(host: Host, node: str) -> dict[int, str]:
     """Return the paths of a node's `vanished` configs; none without a history."""
     with suppress(HistoryError), opened(host.settings.history) as db:
-        paths = {vmid: row["path"] for vmid, row in sorted(vanished(host, db).items())}
-        return {vmid: path for vmid, path in paths.items() if path.split("/")[1] == node}
+        return {vmid: each.path for vmid, each in sorted(vanished(host, db).items()) if each.node == node}
     return {}
 
 

@@ -20,6 +20,7 @@ from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
 from quorate.guests.core.replicas.entries import entries
 from quorate.history.edits import Edit, printable, spans
+from quorate.history.guest_configs import is_wiped
 from quorate.history.listing import birth, moment, revisions_after
 from quorate.history.merging import SECTION_FILES
 from quorate.revisions.database import Database, Row, contents
@@ -53,7 +54,7 @@ class ReusedNames:
         ``is_whole``: it replaces the file, so the entries that it removes or defines do not matter.
         """
         if config := guest_config(edit.path):
-            return [*self._replaced_volumes(config[2], edit, version)]
+            return [*self._later_disk_changes(config[2], edit, version)]
         names = {*_changed(edit.path, edit.source, edit.target)}
         if is_whole:
             names = {each for each in names if each.kind != "entry" or each.file != edit.path}
@@ -66,8 +67,11 @@ class ReusedNames:
             if (row := self._creation(name, version))
         ]
 
-    def _replaced_volumes(self, vmid: int, edit: Edit, version: int) -> Iterator[str]:
-        """An operation that takes a volume out of the config frees its name for the next one."""
+    def _later_disk_changes(self, vmid: int, edit: Edit, version: int) -> Iterator[str]:
+        """An operation that takes a volume out of the config frees its name for the next one.
+
+        A config that comes back as a whole has no present one to be checked against.
+        """
         added = _volumes(edit.target, attached=True) - _volumes(edit.source, attached=True)
         wanted = {each for each in added if guest_of(each) == vmid}  # it does not delete others
         rows = self._db.execute(
@@ -75,7 +79,14 @@ class ReusedNames:
             " AND path LIKE 'nodes/%' AND new IS NOT NULL AND operation NOT LIKE '%/cluster/history/%'",
             (vmid, version),
         )
-        for row in rows if wanted else ():
+        is_whole = edit.target is not None and is_wiped(edit.source) and not is_wiped(edit.target)
+        for row in rows if wanted or is_whole else ():
+            if is_whole and len({*map(_disk_state, contents(row))}) > 1:
+                yield (
+                    f"change {row['change']} has since changed the guest's disks or snapshots:"
+                    f" restore its last config first, with 'pvecm history restore {edit.path}'"
+                )
+                return
             old, new = map(_volumes, contents(row))
             for volume in sorted(wanted & old - new):
                 wanted.remove(volume)
@@ -99,7 +110,7 @@ class ReusedNames:
 
     def _find_creations(self, file: str, version: int) -> dict[Name, Row]:
         """What the history has brought back is no new entry, nor is a file that was moved away and back."""
-        found = {}
+        found: dict[Name, Row] = {}
         for operation, rows in revisions_after(self._db, file, version):
             for span in spans(rows):
                 if "/cluster/history/" not in operation and (operation or span.first["old"] is not None):
@@ -123,6 +134,13 @@ def _volumes(content: bytes | None, *, attached: bool = False) -> set[str]:
     return {
         each.volume for part in sections for each in entries(part.values) if each.is_attached or not attached
     }
+
+
+def _disk_state(content: bytes | None) -> tuple[object, ...]:
+    file = GuestFile(decode(content or b""))
+    values, snapshots = file.current.values, sorted(name for name in file if "snaptime" in file[name].values)
+    disks = sorted((each.volume, each.size) for each in entries(values) if each.is_attached)
+    return (values.get("parent"), values.get("template"), *snapshots, *disks)
 
 
 def _defined(file: str, content: bytes | None) -> set[Name]:

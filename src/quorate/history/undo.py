@@ -15,6 +15,7 @@ from quorate.history.files import apply_to_file, read_file
 from quorate.history.guest_configs import Update, apply_to_guest, owner_of
 from quorate.history.listing import Change, birth, moment, revisions_below
 from quorate.history.outcome import Outcome, outcome
+from quorate.history.renames import Renames
 from quorate.history.reused_names import ReusedNames
 from quorate.node.host import Host
 from quorate.revisions.database import Database, HistoryError, Row, contents
@@ -48,6 +49,7 @@ class Applier:
     def each(self, edits: Sequence[Edit], *, dry_run: bool) -> list[Outcome]:
         """Guests come last, since their storages may be among the files."""
         host, results, by_node = self._host, dict[Edit, Outcome](), dict[str, list[Edit]]()
+        edits = [*map(Renames(host, self._db).edit, edits)]
         if not dry_run:
             host.cfs.require_quorate()
         for edit in edits:
@@ -98,12 +100,12 @@ def reverting(db: Database, change: Change) -> list[Undo]:
         raise HistoryError(f"change '{change.id}' has not changed the configuration")
     undos, names, made = [], ReusedNames(db), [span.edit() for span in change.files]
     renamed = {each.source: each.path for each in made if each.target is None and guest_config(each.path)}
-    for span, (path, source, target, moved_from) in zip(change.files, made, strict=True):
+    for span, (path, source, target, moved_from, _) in zip(change.files, made, strict=True):
         _require_same_guest(db, span.first)
         if source is None and guest_config(path) and (former := renamed.get(target)):
             command = shlex.join(["mv", "-n", f"/etc/pve/{path}", f"/etc/pve/{former}"])
             raise HistoryError(f"the history does not change a guest's ID: run {command}")
-        edit = Edit(moved_from or path, target, source, moved_from and path)
+        edit = Edit(moved_from or path, target, source, moved_from and path, _is_by_hand(db, span.first))
         undos.append(Undo(edit, names.conflicts(edit, span.last["version"], is_whole=False)))
     return undos
 
@@ -136,7 +138,9 @@ def restoring(host: Host, db: Database, path: str, at: float | None) -> list[Und
         if at is not None:
             _require_unpruned(db, revision)
         _require_same_guest(db, revision)
-        edit = Edit(row["path"], read_file(host, row["path"]), contents(revision)[0])
+        edit = Edit(
+            row["path"], read_file(host, row["path"]), contents(revision)[0], "", _is_by_hand(db, revision)
+        )
         undos.append(Undo(edit, names.conflicts(edit, revision["version"], is_whole=True)))
     if not undos and at is None:
         raise HistoryError(f"'{path}' has no earlier content to restore; see 'pvecm history --path {path}'")
@@ -154,7 +158,17 @@ def from_json(values: Mapping[str, Any]) -> Edit:
     source, target = (
         None if values[key] is None else values[key].encode("latin-1") for key in ("source", "target")
     )
-    return Edit(values["path"], source, target, values["moved_from"])
+    return Edit(values["path"], source, target, values["moved_from"], bool(values.get("undoes_hand_edit")))
+
+
+def _is_by_hand(db: Database, revision: Row) -> bool:
+    """Return whether a revision of a guest's config and all later ones are known to be direct edits."""
+    other = db.execute(
+        "SELECT 1 FROM revisions WHERE vmid = ? AND version >= ? AND path LIKE 'nodes/%' AND NOT EXISTS"
+        " (SELECT 1 FROM changes c WHERE c.id = change AND program IS NOT NULL AND operation IS NULL)",
+        (revision["vmid"], revision["version"]),
+    ).fetchone()
+    return revision["vmid"] is not None and other is None
 
 
 def _require_same_guest(db: Database, revision: Row) -> None:

@@ -4,9 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.history import losses, undo
+from quorate.cfs.client import Guest
+from quorate.history import guest_configs, losses, undo
 from quorate.history.edits import Edit
 from quorate.history.listing import Reader, birth
+from quorate.history.renames import Renames
 from quorate.pmxcfs.base.wire import FsOp
 from quorate.revisions.database import HistoryError, put_change
 from quorate.revisions.paths import recorded_name, stored_name
@@ -132,6 +134,45 @@ def test_access_that_was_removed_again_is_not_reported_as_back(tmp_path):
     loss = losses.Loss(Edit("user.cfg", both.encode(), b""), (), True)
     (tmp_path / "user.cfg").write_text(AL)
     assert loss.consequences(host(tmp_path)) == ["access is back: user al@pve"]
+
+
+@pytest.mark.parametrize("mistake", [None, ""])
+def test_lost_config_does_not_return_with_a_snapshot_that_was_deleted(node, tmp_path, mistake):
+    change(node, {VM: "meta: ctime=1\nparent: s\n[s]\nsnaptime: 1\n"})
+    then = node.now - 1
+    change(node, {VM: "meta: ctime=1\n"})
+    change(node, {VM: mistake}, None)
+    older, last = (undo.restoring(host(tmp_path), node.db, VM, at)[0] for at in (then, None))
+    assert (["disks or snapshots" in each for each in older.conflicts], last.conflicts) == ([True], [])
+
+
+@pytest.mark.parametrize("operation", [None, "POST /nodes/n1/qemu"])
+def test_config_that_was_overwritten_with_another_guests_returns(node, monkeypatch, operation):
+    mine, other = (f"meta: ctime={vmid}\nscsi0: a:vm-{vmid}-disk-0\n" for vmid in (100, 101))
+    change(node, {VM: mine})
+    (undone,) = undo.reverting(node.db, reader(node).change(change(node, {VM: other}, operation)))
+    monkeypatch.setattr(guest_configs, "_volume_faults", lambda *_: [])
+    cfs = SimpleNamespace(guests_fresh=lambda: {100: Guest("n1", "qemu")}, read=lambda _: other.encode())
+    edit, here = undo.from_json(undo.to_json(undone.edit)), SimpleNamespace(node="n1", cfs=cfs)
+    result = guest_configs.apply_to_guest(here, edit, pytest.fail, dry_run=True, is_root=True)
+    assert bool(result["conflicts"]) == bool(operation)
+
+
+def test_history_follows_a_node_through_two_renames(node, tmp_path):
+    change(node, {VM: "name: a"})
+    change(node, {VM: None}, None)
+    for name in ("n1", "between", "last"):
+        text = f"nodelist {{\nnode {{\nname: {name}\nnodeid: 1\nring0_addr: 10.0.0.1\n}}\n}}\n"
+        change(node, {"corosync.conf": f"{text}totem {{\nconfig_version: 1\n}}\n"})
+    (renamed := host(tmp_path)).node = "last"
+    assert losses.vanished(renamed, node.db)[100][:2] == ("last", VM)
+    translate = Renames(renamed, node.db).edit
+    assert translate(Edit(VM, None, b"")).path == VM.replace("n1", "last")
+    assert (
+        translate(Edit("storage.cfg", None, b"dir: a\n\tnodes n1,n2\n")).target
+        == b"dir: a\n\tnodes last,n2\n"
+    )
+    assert Renames(host(tmp_path), node.db).path(VM) == VM  # another node has the name now
 
 
 def test_editor_that_unlinks_the_config_creates_no_guest(node):

@@ -67,14 +67,14 @@ def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
 def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
     strays, members = {*without_config(host)}, host.cfs.members().nodes
     answered_for = {host.node, *(name for name, member in members.items() if not member.online)}
-    for vmid, row in sorted(losses.vanished(host, db).items()):
-        if row["path"].split("/")[1] not in answered_for:
+    for vmid, gone in sorted(losses.vanished(host, db).items()):
+        if gone.node not in answered_for:
             continue
-        path, still = shlex.quote(row["path"]), "; its VM is still running" if vmid in strays else ""
+        path, still = shlex.quote(gone.path), "; its VM is still running" if vmid in strays else ""
         strays.discard(vmid)
         yield Trouble(
             Kind.GUEST_VANISHED,
-            f"{vmid}.conf was deleted at {moment(row['time'])} by change {row['change']}{still}",
+            f"{vmid}.conf was deleted at {moment(gone.time)} by change {gone.change}{still}",
             (
                 f"pvecm history restore {path}",
                 manual("if that was intended", f"pvecm history dismiss --path {path}"),

@@ -100,14 +100,14 @@ def dismiss(ctx: Context, path: str = "") -> object:
     with peers.completed(host := _host(ctx)) as (db, warnings):
         found = _losses(ctx, db, path, warnings)
         gone = [
-            row for row in losses.vanished(host, db).values() if path and _is_below(ctx, row["path"], path)
+            each for each in losses.vanished(host, db).values() if path and _is_below(ctx, each.path, path)
         ]
     losses.settle(
         host,
-        [*(key for each in found for key in each.keys), *((row["path"], row["version"]) for row in gone)],
+        [*(key for each in found for key in each.keys), *((each.path, each.version) for each in gone)],
     )
     files = [_described(host, each) for each in found] + [
-        outcome(Edit(row["path"], b"", None)) for row in gone
+        outcome(Edit(each.path, b"", None)) for each in gone
     ]
     return {"files": files, "warnings": warnings}
 
