@@ -167,3 +167,14 @@ def test_url_metadata_come_from_head_or_else_from_get(fetch, server, tmp_path):
     assert query("/a.iso") == {"filename": "a.iso", "size": len(DATA)}
     with pytest.raises(ApiError, match="404 Not Found"):
         query("/none")
+
+
+@pytest.mark.parametrize("path", ["storage/local/download-url", "query-url-metadata"])
+def test_url_with_a_password_is_refused_before_it_reaches_a_log(tmp_path, server, path):
+    method, more = ("POST", {"content": "iso", "filename": "a.iso"}) if "/" in path else ("GET", {})
+    with pytest.raises(ApiError) as refusal:
+        Api(Settings(root=tmp_path))(
+            method, f"/nodes/n1/{path}", url=server.replace("//", "//u:hunter22@"), **more
+        )
+    assert "login" in refusal.value.errors["url"]
+    assert "hunter22" not in repr(vars(refusal.value))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Final
 
@@ -45,6 +46,7 @@ def _download(
 ) -> str:
     if compression and compression not in COMPRESSIONS:
         raise ApiError(400, VERIFICATION_FAILED, {"compression": f"must be one of {', '.join(COMPRESSIONS)}"})
+    _refuse_login(url)
     name = clean_name(filename)
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
@@ -72,7 +74,16 @@ def _download(
 
 
 def _query(ctx: Context, node: str, url: str, verify_certificates: bool = True) -> dict[str, object]:
+    _refuse_login(url)
     return query_metadata(url, verify=verify_certificates, proxy=_proxy(ctx))
+
+
+def _refuse_login(url: str) -> None:
+    """It would be taken for a part of the host name, and other users can read the task's log."""
+    if re.match(r"[^/]*//[^/?#]*@", url):
+        raise ApiError(
+            400, VERIFICATION_FAILED, {"url": "a login in the URL is not supported: upload the file"}
+        )
 
 
 def _proxy(ctx: Context) -> str:
