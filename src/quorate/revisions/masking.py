@@ -6,12 +6,12 @@ import re
 from typing import Final
 
 MASK: Final = "<hidden>"
-_WORDS: Final = "passw|passphrase|[_-](?:pass|pwd?|psk)$|secret|key|token|ticket|otp|challenge|community"
+_WORDS: Final = "passw|passphrase|[_-](?:pass|pwd?|psk|kg)$|secret|key|token|ticket|otp|challenge|community"
 _FREE_FORM: Final = "body|cmd-opts|code|command|data|env|header|input-data|tfa|url|value|lxc\\.environment.*"
 _PUBLIC: Final = "keyboard|keyctl|tokenid|tokens|password-saved|pre-enrolled-keys"
 _NAME: Final = re.compile(f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})")
 _INLINE: Final = re.compile(
-    r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community)"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
+    r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community|[_-](?:pwd?|psk|kg))"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
 )
 _LOGIN: Final = re.compile(r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)")
 _PREFIXED: Final = re.compile(r"""(?i)(authorization: ?\w+ |\bsecret,\S{0,200}?\bdata=)[^\s'"]+""")

@@ -62,6 +62,7 @@ def test_every_change_is_recorded_without_its_secrets(monkeypatch):
         ("user.cfg", "user:a@pve:1:0:::::{}:"),
         ("datacenter.cfg", "http_proxy: http://a:{}@proxy"),
         ("ha/fence.cfg", 'device a fence_x password="a {}"'),
+        ("ha/fence.cfg", "device a fence_ipmilan ip=b,hexadecimal_kg={}"),
         ("notifications.cfg", "\turl https://chat.example/{}"),
         ("copy.txt", "-----BEGIN PRIVATE KEY-----\n{}"),
     ],
