@@ -267,7 +267,8 @@ def _service(entry: Entry, facts: Facts) -> Entry:
     if problem is not None:
         return {**extra, "problem": str(problem)}
     if entry["state"] == "not found":
-        return {**extra, "reason": f"the guest does not exist; remove it with 'ha-manager remove {sid}'"}
+        advice = f"'pvecm history --guest {sid.partition(':')[2]}' shows why. If it is not to come back"
+        return {**extra, "reason": f"the guest does not exist; {advice}, run 'ha-manager remove {sid}'"}
     is_stranded = service is not None and facts.master_is_offline and facts.is_offline(service.node)
     if service is not None and is_stranded and facts.manager.disarm is None:
         return {**extra, **_stranded(sid, service, facts)}
