@@ -1,15 +1,16 @@
-"""Describes the access that an edit of the users or their credentials gives. Pure."""
+"""Describes and limits the access that an edit of the users or their credentials gives. Pure."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from typing import Final
 
 from quorate.access.permissions import privileges
 from quorate.access.store import USERS
+from quorate.access.user_file import change_text
 from quorate.access.users import Token, User, UserConfig, parse_user_config
-from quorate.config.lines import decode
+from quorate.config.lines import decode, encode
 from quorate.history.edits import Edit
 
 CREDENTIALS: Final = ("priv/shadow.cfg", "priv/token.cfg", "priv/tfa.cfg", "priv/authorized_keys")
@@ -35,6 +36,32 @@ def access_given(edit: Edit) -> list[str]:
             }
         ),
     ]
+
+
+def granted_guests(edit: Edit) -> set[int]:
+    """Return the guests that an edit adds to a pool, or gives a permission on."""
+    if edit.path != USERS:
+        return set()
+    old, new = (
+        _grants_by_guest(parse_user_config(decode(each or b""))[0]) for each in (edit.source, edit.target)
+    )
+    return {vmid for vmid, _ in new - old}
+
+
+def without_grants(edit: Edit, vmids: Set[int]) -> tuple[Edit, list[str]]:
+    """Keep a former guest's users from the guest that has or gets its ID. Also return notes on that."""
+    if edit.path != USERS or edit.target is None or not vmids:
+        return edit, []
+    config = parse_user_config(text := decode(edit.target, errors="surrogateescape"))[0]
+    for pool in config.pools.values():
+        pool.vms -= {*map(str, vmids)}
+    for vmid in vmids:
+        config.acl.pop(f"/vms/{vmid}", None)
+    notes = [
+        f"the permissions and the pool of guest {vmid} are left out: it is gone, or its ID is another guest's"
+        for vmid in sorted(granted_guests(edit) & vmids)
+    ]
+    return edit._replace(target=encode(change_text(text, config))), notes
 
 
 def _extended(kind: str, old: Mapping[str, User | Token], new: Mapping[str, User | Token]) -> Iterator[str]:
@@ -91,3 +118,9 @@ def _widest(rules: set[tuple[str, str, str]]) -> Iterator[tuple[str, str, str]]:
     for who, role, where in rules:
         if not where.startswith("below") or (who, role, where.replace("below", "on", 1)) not in rules:
             yield who, role, where
+
+
+def _grants_by_guest(config: UserConfig) -> set[tuple[int, str]]:
+    paths = ((where.partition(" /vms/")[2], f"{who} {role} {where}") for who, role, where in _rules(config))
+    pools = ((vmid, name) for name, pool in config.pools.items() for vmid in pool.vms)
+    return {(int(vmid), grant) for vmid, grant in (*paths, *pools) if vmid.isdecimal() and len(vmid) < 11}

@@ -6,7 +6,7 @@ import heapq
 import json
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from itertools import groupby
@@ -98,6 +98,23 @@ def _is_return(db: Database, gone: Row, created: Row) -> bool:
         return False
     marks = [_BIRTHMARK.findall(each) for each in (old, new)]
     return old == new or (len(marks[0]) > 1 and marks[0] == marks[1])
+
+
+def destroyed(db: Database, vmids: Iterable[int]) -> set[int]:
+    """Return those whose last recorded guest was destroyed."""
+    query = (
+        "SELECT * FROM revisions WHERE vmid = ? AND gap = 0 AND path LIKE 'nodes/%'"
+        f" ORDER BY {true_time('vmid = ?')} DESC, version DESC, new IS NULL LIMIT 1"
+    )
+    return {vmid for vmid in vmids if any(map(is_destruction, db.execute(query, (vmid, vmid))))}
+
+
+def is_destruction(revision: Row) -> bool:
+    """Both quorate and Proxmox VE lock a guest's config in this way before they delete it."""
+    return (
+        revision["new"] is None
+        and re.search(rb"(?m)^lock: destroyed$", contents(revision)[0] or b"") is not None
+    )
 
 
 def is_other_guest(identity: Row) -> bool:

@@ -8,28 +8,29 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
-from quorate.access.store import USERS
-from quorate.access.user_file import change_text
-from quorate.access.users import parse_user_config
 from quorate.config.guest import GuestFile
-from quorate.config.lines import decode, encode
+from quorate.config.lines import decode
 from quorate.guests.core.lifecycle import INTERRUPTED
 from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
 from quorate.history.files import read_file
-from quorate.history.grants import access_given
-from quorate.history.listing import is_other_guest, true_time
+from quorate.history.grants import access_given, granted_guests, without_grants
+from quorate.history.listing import destroyed, is_destruction, is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.renames import Renames
 from quorate.history.reused_names import NAMING_GUESTS, added_numbers
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
-from quorate.revisions.database import Database, HistoryError, contents, opened
+from quorate.revisions.database import Database, HistoryError, Row, contents, opened
 from quorate.revisions.gaps import dropped_revisions
 from quorate.revisions.paths import guest_config, guest_of
 from quorate.revisions.verdicts import DROPPED
 
 SETTLED_PER_NOTICE: Final = 50
+_REPLACED: Final = (
+    "guest {} was destroyed and is back, but its disks are gone or those of the new guest that had taken"
+    " its ID: do not start it, or let its users reach it, before you have corrected its config"
+)
 
 
 class Loss(NamedTuple):
@@ -41,19 +42,31 @@ class Loss(NamedTuple):
     is_certain: bool
     contested: Sequence[int] = ()
     """The VMIDs that meant another guest on each side of its split."""
+    is_destroyed: bool = False
+    """Its side has destroyed the guest. A dropped config is then a new guest's, with the same volume names."""
 
     def consequences(self, host: Host) -> list[str]:
         """Leave out the access that was removed again, as by a `reapply` that met a conflict elsewhere."""
         path, source, target = self.edit[:3]
         if config := guest_config(path):
+            if self.is_destroyed and target is not None:
+                return [_REPLACED.format(config[2])]
+            present = host.cfs.guests_fresh().get(config[2])
+            if source is None and present and present.node == config[0] and config[2] not in self.contested:
+                return []  # it was moved there by hand
             texts = {"created": "has vanished", "deleted": "is back", "moved": "is back on its former node"}
             return [f"guest {config[2]} {texts[self.edit.action]}"] if self.edit.action in texts else []
         returned = access_given(Edit(path, target, source))
-        present = {*access_given(Edit(path, target, read_file(host, path)))} if returned else set()
-        return [f"access is back: {printable(each)}" for each in returned if each in present]
+        lasting = {*access_given(Edit(path, target, read_file(host, path)))} if returned else set()
+        return [f"access is back: {printable(each)}" for each in returned if each in lasting]
 
     def to_json(self) -> list[Any]:
-        return [to_json(self.edit), self.keys, self.is_certain, *self.contested]
+        return [
+            to_json(self.edit) | {"is_destroyed": self.is_destroyed},
+            self.keys,
+            self.is_certain,
+            *self.contested,
+        ]
 
 
 class Vanished(NamedTuple):
@@ -77,9 +90,11 @@ def local_losses(db: Database) -> list[Loss]:
         ).fetchone()
         edit = Edit(row["path"], contents(base)[0] if base else None, contents(row)[0])
         keys: tuple[tuple[str, int], ...] = ((row["path"], row["previous"]),)
+        is_destroyed = guest_config(row["path"]) is not None and _was_destroyed(db, row)
         if left := found.get(subject := (row["gap"], subject_of(row["path"]))):
             edit, keys = edit._replace(source=left.edit.source, moved_from=left.edit.path), keys + left.keys
-        found[subject] = Loss(edit, keys, row["verdict"] == DROPPED, contested(row["gap"]))
+            is_destroyed |= left.is_destroyed
+        found[subject] = Loss(edit, keys, row["verdict"] == DROPPED, contested(row["gap"]), is_destroyed)
     return [*found.values()]
 
 
@@ -91,7 +106,8 @@ def all_losses(host: Host, db: Database) -> tuple[list[Loss], list[str]]:
         try:
             answer = peers.ask(host, node, {"losses": True}, 4 * peers.ASK_SECONDS)
             for edit, keys, is_certain, *contested in answer:
-                losses.append(Loss(from_json(edit), tuple(map(tuple, keys)), is_certain, contested))
+                keys, is_destroyed = tuple(map(tuple, keys)), bool(edit.get("is_destroyed"))
+                losses.append(Loss(from_json(edit), keys, is_certain, contested, is_destroyed))
         except HistoryError as err:
             warnings.append(str(err))
     return [*{each.keys: each for each in reversed(losses)}.values()][::-1], warnings
@@ -109,14 +125,22 @@ def reapply(
     ]
     results = dict(zip(created, applier.each(created, dry_run=True), strict=True))
     taken = {guest_of(edit.path) for edit, result in results.items() if result["conflicts"]}
-    edits = {}
+    returning = {subject_of(each.edit.path) for each in (*losses, *others) if each.edit.source is None}
+    edits, notes = {}, {}
     for loss in (each for each in losses if each.edit not in results):
         edit, contested = loss.edit, taken | (guests.keys() & loss.contested)
-        if vmids := sorted(_named_guests(edit) & contested):
+        gone = destroyed(db, (_named_guests(edit) | granted_guests(edit)) - guests.keys() - returning)
+        if loss.is_destroyed and edit.target is not None:
+            results[edit] = outcome(edit, loss.consequences(host))
+        elif vmids := sorted(_named_guests(edit) & contested):
             results[edit] = outcome(edit, [f"the ID {vmid} is now another guest's" for vmid in vmids])
+        elif edit.target is not None and (vmids := sorted(_named_guests(edit) & gone)):
+            results[edit] = outcome(edit, [f"guest {vmid} no longer exists" for vmid in vmids])
         else:
-            edits[edit] = _without_grants(edit, {*map(str, contested)})
-    results.update(zip(edits, applier.each([*edits.values()], dry_run=dry_run), strict=True))
+            edits[edit], notes[edit] = without_grants(edit, {*filter(None, contested), *gone})
+    for edit, result in zip(edits, applier.each([*edits.values()], dry_run=dry_run), strict=True):
+        result["notes"] += notes[edit]
+        results[edit] = result
     if not dry_run:
         settle(host, (key for each in losses if not results[each.edit]["conflicts"] for key in each.keys))
     return [results[each.edit] for each in losses]
@@ -142,6 +166,9 @@ def vanished(host: Host, db: Database) -> dict[int, Vanished]:
         ).fetchone()
         if row is None or row["new"] is not None or row["operation"] or row["is_settled"]:
             continue
+        query = "SELECT vmid FROM revisions WHERE change = ? AND new = ? AND path LIKE 'nodes/%'"
+        if any(other in guests for (other,) in db.execute(query, (row["change"], row["old"]))):
+            continue  # it was moved to another ID
         values = GuestFile(decode(contents(row)[0] or b"")).current.values
         node = renames().path(row["path"]).split("/")[1]
         if node in renames().members and values and values.get("lock") not in INTERRUPTED:
@@ -181,13 +208,11 @@ def _named_guests(edit: Edit) -> set[int]:
     return added_numbers(edit.source, edit.target)
 
 
-def _without_grants(edit: Edit, vmids: set[str]) -> Edit:
-    """The users of a dropped guest must not get the guest that has its ID now."""
-    if edit.path != USERS or edit.target is None or not vmids:
-        return edit
-    config = parse_user_config(text := decode(edit.target, errors="surrogateescape"))[0]
-    for pool in config.pools.values():
-        pool.vms -= vmids
-    for vmid in vmids:
-        config.acl.pop(f"/vms/{vmid}", None)
-    return edit._replace(target=encode(change_text(text, config)))
+def _was_destroyed(db: Database, row: Row) -> bool:
+    """Return whether this node's side has destroyed the guest that the winner has at this path."""
+    deletions = db.execute(
+        "SELECT * FROM revisions WHERE vmid = :vmid AND new IS NULL AND path LIKE 'nodes/%' AND gap = 0"
+        " AND previous IS NOT NULL AND id BETWEEN :base AND :id",
+        dict(row),
+    )
+    return any(map(is_destruction, deletions))

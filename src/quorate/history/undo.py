@@ -12,8 +12,9 @@ from quorate.config.backup.status import origin_path
 from quorate.history import peers
 from quorate.history.edits import Edit, subject_of
 from quorate.history.files import apply_to_file, read_file
+from quorate.history.grants import granted_guests, without_grants
 from quorate.history.guest_configs import Update, apply_to_guest, owner_of
-from quorate.history.listing import Change, birth, moment, revisions_below
+from quorate.history.listing import Change, birth, destroyed, moment, revisions_below
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.renames import Renames
 from quorate.history.reused_names import ReusedNames
@@ -39,12 +40,18 @@ class Applier:
 
     def all_or_none(self, undos: Sequence[Undo], *, dry_run: bool) -> tuple[bool, list[Outcome]]:
         """Return whether it went beyond the check, and the outcomes."""
-        planned = self.each(edits := [each.edit for each in undos], dry_run=True)
-        for result, each in zip(planned, undos, strict=True):
+        guests = self._host.cfs.guests_fresh().keys()
+        limited = [
+            without_grants(edit, destroyed(self._db, granted_guests(edit) - guests)) for edit, _ in undos
+        ]
+        results = self.each(edits := [edit for edit, _ in limited], dry_run=True)
+        for result, each in zip(results, undos, strict=True):
             result["conflicts"] = each.conflicts or result["conflicts"]
-        if dry_run or any(each["conflicts"] for each in planned):
-            return False, planned
-        return True, self.each(edits, dry_run=False)
+        if has_begun := not (dry_run or any(each["conflicts"] for each in results)):
+            results = self.each(edits, dry_run=False)
+        for result, (_, notes) in zip(results, limited, strict=True):
+            result["notes"] += notes
+        return has_begun, results
 
     def each(self, edits: Sequence[Edit], *, dry_run: bool) -> list[Outcome]:
         """Guests come last, since their storages may be among the files."""

@@ -12,6 +12,7 @@ from quorate.cfs.guest_records.table import RECORDS
 from quorate.history import losses, undo
 from quorate.history.edits import spans
 from quorate.history.listing import Filter, Reader, birth
+from quorate.history.outcome import outcome
 from quorate.pmxcfs.base.wire import FsOp
 from quorate.pmxcfs.daemon.authors import Authors
 from quorate.pmxcfs.tree.feed import Feed
@@ -160,7 +161,7 @@ def lose(node, mine, theirs, shared=()):
         node.put(path, content)
     node.tree.feed.shared_version = node.tree.root.version
     for path, content in mine:
-        node.put(path, content)
+        node.apply(FsOp.DELETE, path) if content is None else node.put(path, content)
     node.store()
     node.tree.feed.replaced(node.tree.root, winner.tree.root, False)
     winner.tree.feed, node.tree = node.tree.feed, winner.tree
@@ -187,6 +188,14 @@ def host_with(*vmids):
         guests=guests, guests_fresh=guests, read=lambda _: b"", members=lambda: SimpleNamespace(nodes={})
     )
     return SimpleNamespace(node="n1", cfs=cfs, settings=SimpleNamespace(history=None))
+
+
+def watch_applier(monkeypatch):
+    applied = []
+    monkeypatch.setattr(
+        losses.Applier, "each", lambda _, edits, dry_run: applied.extend(edits) or [*map(outcome, edits)]
+    )
+    return applied
 
 
 def seen_by_user(node, vmid):
@@ -216,11 +225,32 @@ def test_volumes_of_a_dropped_guest_are_kept_although_its_id_is_in_use(node, mon
 )
 def test_settings_of_a_dismissed_guest_do_not_reach_the_one_with_its_id(node, monkeypatch, file):
     lose(node, [*new_guest("n1"), file], new_guest("n2"))
-    applied = []
-    monkeypatch.setattr(losses.Applier, "each", lambda _, edits, dry_run: applied.extend(edits) or edits)
+    applied = watch_applier(monkeypatch)
     found = [each for each in losses.local_losses(node.db) if each.edit.path == file[0]]
     assert losses.reapply(host_with(300), node.db, found, dry_run=True)
     assert "300" not in str(applied)
+
+
+@pytest.mark.parametrize(
+    "file", [("user.cfg", b"acl:1:/vms/100:cy@pve:PVEVMAdmin:\n"), ("ha/resources.cfg", b"vm: 100\n")]
+)
+def test_settings_of_a_guest_that_the_winner_has_destroyed_are_not_reapplied(node, monkeypatch, file):
+    lose(node, [file], [])
+    node.put(VM, b"lock: destroyed\n")
+    node.apply(FsOp.DELETE, VM)
+    node.store()
+    applied = watch_applier(monkeypatch)
+    (result,) = losses.reapply(host_with(), node.db, losses.local_losses(node.db), dry_run=True)
+    assert "100" not in str(applied)
+    assert "guest 100" in str(result["notes"] + result["conflicts"])
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_guest_that_is_back_on_the_disks_of_its_successor_is_named(node, is_replaced):
+    destruction = [(VM, b"lock: destroyed\n"), (VM, None)] * is_replaced
+    lose(node, [*destruction, (VM, b"name: other")], [], shared=[(VM, b"name: old")])
+    (loss,) = losses.local_losses(node.db)
+    assert ["do not start it" in each for each in loss.consequences(host_with(100))] == [True] * is_replaced
 
 
 @pytest.mark.parametrize("user", ["root@pam", "admin@pve"])

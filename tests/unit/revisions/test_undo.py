@@ -72,6 +72,22 @@ def test_settings_of_a_former_guest_do_not_reach_the_next_one(node, tmp_path, pa
     assert ["guest '100'" in each for each in restored.conflicts] == [True]
 
 
+@pytest.mark.parametrize(
+    ("last", "is_granted"), [("lock: destroyed\n", False), ("name: deleted by rm\n", True)]
+)
+def test_no_permission_returns_for_a_destroyed_guest(node, tmp_path, last, is_granted):
+    change(node, {"user.cfg": f"{AL}{POOL(100)}acl:1:/vms/100:al@pve:PVEVMAdmin:\n"})
+    removal = change(node, {"user.cfg": AL + POOL("")})
+    change(node, [(VM, last), (VM, None)])
+    (tmp_path / "user.cfg").write_text(AL + POOL(""))
+    undos = undo.reverting(node.db, reader(node).change(removal))
+    (result,) = undo.Applier(host(tmp_path), node.db, "root@pam", print).all_or_none(undos, dry_run=True)[1]
+    assert ("100" in str(result["difference"]), "left out" in str(result["notes"])) == (
+        is_granted,
+        not is_granted,
+    )
+
+
 def test_permission_that_preceded_the_first_guest_with_its_id_can_be_reverted(node):
     grant = change(node, {"user.cfg": f"{AL}acl:1:/vms/200:al@pve:PVEVMAdmin:\n"})
     change(node, {VM.replace("100", "200"): "lock: create\n"})
@@ -187,14 +203,15 @@ def test_config_that_returns_after_an_edit_elsewhere_is_recognized(node, uuid, i
     assert bool(birth(node.db, 100)) == is_new
 
 
-def test_config_under_another_id_has_vanished_and_is_moved_back(node, tmp_path):
+def test_config_under_another_id_is_moved_back_and_vanishes_only_with_that_guest(node, tmp_path):
     other = VM.replace("100", "299")
     change(node, {VM: "name: a"})
     node.apply(FsOp.RENAME, VM, other)
     with pytest.raises(HistoryError, match=f"mv -n /etc/pve/{other} /etc/pve/{VM}"):
         conflicts(node, change(node, {}, None))
     assert [each.edit.target for each in undo.restoring(host(tmp_path), node.db, VM, None)] == [b"name: a"]
-    assert [*losses.vanished(host(tmp_path, 299), node.db)] == [100]
+    assert losses.vanished(host(tmp_path, 299), node.db) == {}
+    assert [*losses.vanished(host(tmp_path), node.db)] == [100]
 
 
 def test_changed_id_of_a_change_is_named(node):

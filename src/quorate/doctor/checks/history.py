@@ -13,8 +13,10 @@ from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import Kind, Trouble
+from quorate.guests.core.running_reports import last_reported
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.qemu.run.control import without_config
+from quorate.guests.qemu.run.running_guests import KEY as VMS_KEY
 from quorate.guests.qemu.run.runtime import running_machines, running_pid
 from quorate.history import losses, peers
 from quorate.history.edits import printable
@@ -115,9 +117,10 @@ def _misplaced(host: Host) -> Iterator[Trouble]:
         ):
             continue
         stop = f"qm stop {vmid} --migratedfrom {guest.node}"
+        twice = ", where it runs too" if vmid in last_reported(host.cfs, guest.node, [VMS_KEY]) else ""
         yield Trouble(
             Kind.GUEST_VANISHED,
-            f"VM {vmid} runs on {host.node}, but the config with its ID is on {guest.node}",
+            f"VM {vmid} runs on {host.node}, but the config with its ID is on {guest.node}{twice}",
             (f"pvecm history --guest {vmid}", "pvecm history dropped"),
             f"guest/{vmid}",
             destructive=(Destructive(stop, "its config is not to come back", "what it has not saved"),),
