@@ -43,7 +43,7 @@ class Loss(NamedTuple):
     contested: Sequence[int] = ()
     """The VMIDs that meant another guest on each side of its split."""
     is_destroyed: bool = False
-    """Its side has destroyed the guest. A dropped config is then a new guest's, with the same volume names."""
+    """Its side has destroyed the guest. A dropped config is then a new guest's, with equal volume names."""
 
     def consequences(self, host: Host) -> list[str]:
         """Leave out the access that was removed again, as by a `reapply` that met a conflict elsewhere."""
