@@ -27,7 +27,10 @@ from quorate.schema.permissions import ROOT, Rights
 MAX_EXAMINED: Final = 20_000
 """Changes per query; most of them may be hidden from the caller."""
 MAX_GAPS: Final = 5
-_SHOWN: Final = "(gap = 0 OR verdict IS NOT NULL OR gap IN (SELECT id FROM gaps WHERE NOT is_filled))"
+_SHOWN: Final = """(gap = 0 OR verdict IS NOT NULL OR gap IN (SELECT id FROM gaps WHERE NOT is_filled)
+    OR EXISTS (SELECT 1 FROM revisions e WHERE e.verdict IS NOT NULL AND e.path = revisions.path
+        AND e.id < revisions.id AND e.old IS revisions.new))"""
+"""A filled gap's net effect is hidden, unless it drops something or brings back what was dropped."""
 _BIRTHMARK: Final = re.compile(rb"(?m)^(?:meta:.*\bctime=[0-9]+|smbios1:.*\buuid=[0-9a-f-]+)")
 _PRIVILEGES: Final = (
     (

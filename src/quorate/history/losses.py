@@ -153,7 +153,7 @@ def settle(host: Host, keys: Iterable[tuple[str, int]]) -> None:
 
 
 def vanished(host: Host, db: Database) -> dict[int, Vanished]:
-    """Return the revision that deleted each config without destroying its guest."""
+    """Return what has deleted a member's config without destroying its guest."""
     guests, renames, found = host.cfs.guests_fresh(), cache(partial(Renames, host, db)), {}
     deleted = db.execute("SELECT path FROM heads WHERE path GLOB 'nodes/*.conf' AND typeof(content) = 'null'")
     for vmid in {guest_of(path) for (path,) in deleted} - {None, *guests}:
@@ -171,7 +171,7 @@ def vanished(host: Host, db: Database) -> dict[int, Vanished]:
             continue  # it was moved to another ID
         values = GuestFile(decode(contents(row)[0] or b"")).current.values
         node = renames().path(row["path"]).split("/")[1]
-        if node in renames().members and values and values.get("lock") not in INTERRUPTED:
+        if renames().was_member(node, row["version"]) and values and values.get("lock") not in INTERRUPTED:
             found[row["vmid"]] = Vanished(node, row["path"], row["version"], row["change"], row["time"])
     return found
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 
 from quorate.cluster.removal import node_references
@@ -15,15 +16,19 @@ from quorate.revisions.paths import guest_config
 
 class Renames:
     def __init__(self, host: Host, db: Database) -> None:
-        self.members = {host.node, *host.cfs.members().nodes}
+        members = {host.node, *host.cfs.members().nodes}
+        self._left_at: dict[str, float] = dict.fromkeys(members, math.inf)
         names: dict[str, str] = {}
         for row in db.execute("SELECT * FROM revisions WHERE path = 'corosync.conf' ORDER BY version"):
             before, after = map(_names_by_id, contents(row))
+            self._left_at |= dict.fromkeys({*before.values()} - members, row["version"])
             for old, new in ((before[each], after[each]) for each in before.keys() & after.keys()):
                 names = {former: new if name == old else name for former, name in names.items()} | {old: new}
-        self._names = {
-            old: new for old, new in names.items() if old not in self.members and new in self.members
-        }
+        self._names = {old: new for old, new in names.items() if old not in members and old != new}
+
+    def was_member(self, node: str, version: int) -> bool:
+        """Return whether the node, by its last name, had not yet been removed at a version of the tree."""
+        return version < self._left_at.get(node, 0)
 
     def path(self, path: str) -> str:
         parts = path.split("/")

@@ -225,3 +225,31 @@ def test_change_is_reverted_in_the_browser(lab, tmp_path):
         dialog.get_by_role("button", name="Revert", exact=True).click()
         expect(page.get_by_role("row").filter(has_text="history/revert")).to_be_visible()
     assert "cores: 2" in sh(n1, "qm config 500")
+
+
+def test_restored_database_holds_only_if_every_node_has_it(lab, allow_warnings):
+    allow_warnings(WARNINGS)
+    n1, n2 = lab.nodes
+
+    def restore_on(*nodes):
+        for script, chosen in (
+            ("systemctl stop pve-cluster", lab.nodes),
+            ("pmxcfs-backup restore latest", nodes),
+            ("systemctl start pve-cluster", lab.nodes),
+        ):
+            for node in chosen:
+                sh(node, script)
+        for node in lab.nodes:
+            wait_writable(node)
+
+    backup = sh(
+        n1, "pmxcfs-backup create > /dev/null; ls -t /var/lib/pve-cluster/backup/config-* | head -1"
+    ).strip()
+    sh(n2, f"mkdir -p $(dirname {backup}); scp -q n1:{backup} {backup}")
+    sh(n1, "echo later > /etc/pve/later; pvecm history > /dev/null")
+    restore_on(n1)
+    assert n1.read_file("/etc/pve/later") == "later\n"
+    assert changes(n1, "--path later")[0]["files"][0]["action"] == "created"
+    restore_on(n1, n2)
+    assert not sh(n2, "find /etc/pve -name later")
+    assert "created later" in sh(n2, "pvecm history dropped")

@@ -191,6 +191,17 @@ def test_history_follows_a_node_through_two_renames(node, tmp_path):
     assert Renames(host(tmp_path), node.db).path(VM) == VM  # another node has the name now
 
 
+@pytest.mark.parametrize("is_removed_first", [True, False])
+def test_config_deleted_before_its_nodes_removal_stays_reported(node, tmp_path, is_removed_first):
+    nodes = (f"node {{\nname: n{number}\nnodeid: {number}\n}}\n" for number in (1, 2))
+    both, one = f"nodelist {{\n{''.join(nodes)}}}\n", "nodelist {\nnode {\nname: n2\nnodeid: 2\n}\n}\n"
+    change(node, {VM: "name: a", "corosync.conf": both})
+    for files in [{"corosync.conf": one}, {VM: None}][:: 1 if is_removed_first else -1]:
+        change(node, files, None)
+    (survivor := host(tmp_path)).node = "n2"
+    assert [*losses.vanished(survivor, node.db)] == [100] * (not is_removed_first)
+
+
 def test_editor_that_unlinks_the_config_creates_no_guest(node):
     edit = change(node, [(VM, None), (VM, "second")], None)
     assert (birth(node.db, 100), conflicts(node, edit)) == (None, [])

@@ -68,9 +68,9 @@ def _dropped(host: Host, db: Database) -> Iterator[Trouble]:
 
 def _vanished(host: Host, db: Database) -> Iterator[Trouble]:
     strays, members = {*without_config(host)}, host.cfs.members().nodes
-    answered_for = {host.node, *(name for name, member in members.items() if not member.online)}
+    reporting = {name for name, member in members.items() if member.online} - {host.node}
     for vmid, gone in sorted(losses.vanished(host, db).items()):
-        if gone.node not in answered_for:
+        if gone.node in reporting:
             continue
         path, still = shlex.quote(gone.path), "; its VM is still running" if vmid in strays else ""
         strays.discard(vmid)
