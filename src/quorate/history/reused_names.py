@@ -21,7 +21,7 @@ from quorate.config.sections import SectionFile
 from quorate.guests.core.replicas.entries import entries
 from quorate.history.edits import Edit, printable, spans
 from quorate.history.guest_configs import is_wiped
-from quorate.history.listing import birth, moment, revisions_after
+from quorate.history.listing import birth, destroyed, moment, revisions_after
 from quorate.history.merging import SECTION_FILES
 from quorate.revisions.database import Database, Row, contents
 from quorate.revisions.paths import guest_config
@@ -83,7 +83,9 @@ class ReusedNames:
         for row in rows if wanted or is_whole else ():
             if is_whole and len({*map(_disk_state, contents(row))}) > 1:
                 yield (
-                    f"change {row['change']} has since changed the guest's disks or snapshots:"
+                    f"guest {vmid} was destroyed with its disks: restore a backup"
+                    if destroyed(self._db, [vmid])
+                    else f"change {row['change']} has since changed the guest's disks or snapshots:"
                     f" restore its last config first, with 'pvecm history restore {edit.path}'"
                 )
                 return

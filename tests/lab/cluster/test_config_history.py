@@ -116,7 +116,7 @@ def test_deleted_directory_of_a_live_node_comes_back(lab, allow_warnings):
     sh(n1, "pvecm history restore /etc/pve/nodes/n2")
     assert sh(n1, state) == before
     sh(n2, "qm destroy 201")
-    assert "does not exist" in sh(n2, "pvecm history restore qemu-server/201.conf", fails=True)
+    assert "was destroyed" in sh(n2, "pvecm history restore qemu-server/201.conf", fails=True)
 
 
 def test_vm_whose_id_another_node_owns_is_reported(lab):
