@@ -7,6 +7,7 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_writable
+from lab.roots.releases import node_suite
 from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.storage.support_lvm import Interpreter, sh, speed_up
 
@@ -25,6 +26,11 @@ iscsiadm --mode node --op delete || true
 systemctl stop 'server-*'; udevadm settle
 rm -rf /srv/lun /run/quorate-iscsi /var/lib/pve-manager/iscsi-portals
 """
+
+
+def oldest_name():
+    """Debian 13 names no LUN after its serial number."""
+    return OLD_NAME if node_suite() == "bookworm" else LUN
 
 
 class Site:
@@ -152,7 +158,7 @@ def test_guide_gives_a_group_that_survives_and_reports_a_lost_path(lab, site, re
 
 
 def test_group_without_multipath_uses_one_portal_at_a_time(site):
-    site.add(base=OLD_NAME)
+    site.add(base=oldest_name())
     site.pvesm(f"add iscsi other --portal {SECOND} --target {TARGET}")
     site.refresh()
     assert site.portals() == [FIRST]
@@ -181,7 +187,7 @@ def test_guests_lun_is_its_multipath_device_under_every_name(site):
     site.wait_healthy()
     site.run(f"""
         assert [entry["volid"] for entry in storages.volumes("nas")] == [{LUN!r}]
-        for volid in ({OLD_NAME!r}, {LUN!r}):
+        for volid in ({oldest_name()!r}, {LUN!r}):
             path = storages.activate_volume(volid).path.resolve()
             assert path == Path("/dev/mapper/{WWID}").resolve()
             assert Path("/dev/quorate-guest-luns", path.name).exists()
@@ -189,8 +195,10 @@ def test_guests_lun_is_its_multipath_device_under_every_name(site):
             with path.open("rb"):
                 assert storages.is_open(volid)
     """)
+    if oldest_name() != OLD_NAME:
+        site.run(f"with refused(\"If 'scsi-{WWID}' is the same\"): storages.activate_volume({OLD_NAME!r})")
     site.sh(f"{UNIT} --op update --params scsi_id=cc,scsi_sn=cc")
-    site.run(f"with refused('is no longer LUN'): storages.activate_volume({OLD_NAME!r})")
+    site.run(f"with refused('is no longer LUN'): storages.activate_volume({oldest_name()!r})")
     assert [trouble.split()[0] for trouble in site.troubles()].count("SAN_LUN_REPLACED") == 1
 
 

@@ -50,10 +50,7 @@ class LunNames:
         ``may_query``: ask the server about a disk that has no pages in sysfs. That raises StorageError.
         """
         if not self.exists(name):
-            for device in self._links:
-                if any(_identifier(name) in self._identifiers(disk) for disk in self.disks(device)):
-                    return f"LUN '{name}' is now /dev/{device}, which has another name: {self._cure(device)}"
-            return None
+            return next(filter(None, (self._missing_link(name, device) for device in self._links)), None)
         device = self._device(name)
         links = [link for each in {device, self._top(device)} for link in self._links.get(each, [])]
         for disk in self.disks(self._top(device)):
@@ -74,6 +71,18 @@ class LunNames:
             is_wanted = device == self._top(device) and not set(self.disks(device)).isdisjoint(disks)
             if is_wanted and (problem := self.mismatch(links[-1])):
                 yield problem
+
+    def _missing_link(self, name: str, device: str) -> str | None:
+        if not any(_identifier(name) in self._identifiers(disk) for disk in self.disks(device)):
+            return None
+        wwids = [link for link in self._links[device] if _WWID.fullmatch(_identifier(link))]
+        # Debian 13's sg3-utils creates no links from serial numbers, however often a disk is discovered
+        if wwids and not _WWID.fullmatch(_identifier(name)) and not self.mismatch(wwids[-1]):
+            return (
+                f"this node's udev does not create the name '{name}'. If '{wwids[-1]}' is the same LUN,"
+                " put that name into storage.cfg or the guest's config instead"
+            )
+        return f"LUN '{name}' is now /dev/{device}, which has another name: {self._cure(device)}"
 
     def _top(self, device: str) -> str:
         """Return the multipath device of a path, or else the device itself."""

@@ -233,11 +233,15 @@ class Target:
         if has_new or len(disks) > sum(len(lun.disks) for lun in self.luns()):
             run_tool(["udevadm", "settle", f"--timeout={COMMAND_SECONDS:.0f}"], what, accept=(0, 1))
         if has_new:
-            wait_until(
-                lambda: all(lun.is_multipath or not multipath.is_registered(lun.wwid) for lun in self.luns()),
-                MULTIPATH_SECONDS,
-                POLL_INTERVAL,
-            )
+            wait_until(self._has_multipath_devices, MULTIPATH_SECONDS, POLL_INTERVAL)
+
+    def _has_multipath_devices(self) -> bool:
+        """On Debian 13, a path that multipathd has claimed has no link, and so no LUN, before its device."""
+        luns = self.luns()
+        unlisted = {disk.name for disk in self._disks()} - {disk for lun in luns for disk in lun.disks}
+        if unlisted and multipath.is_installed():
+            return False
+        return all(lun.is_multipath or not multipath.is_registered(lun.wwid) for lun in luns)
 
     def _log_out(self, what: str) -> None:
         """End all sessions; refuse while this node uses a LUN."""
