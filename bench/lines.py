@@ -137,7 +137,7 @@ _WRITES = (
 HISTORY_WRITES = {
     name: (
         Line(f"{name}, 0.4", "1/s", None, scale=0),
-        Line(f"{name}, recorded", "1/s", Goal(0.9, Basis.LINE, Better.HIGHER, f"{name}, 0.4"), scale=0),
+        Line(f"{name}, now", "1/s", Goal(0.9, Basis.LINE, Better.HIGHER, f"{name}, 0.4"), scale=0),
     )
     for name in _WRITES
 }
