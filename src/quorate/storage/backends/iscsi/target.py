@@ -28,6 +28,7 @@ MULTIPATH_SECONDS: Final = 10.0
 
 _SESSIONS: Final = Path("/sys/class/iscsi_session")
 _CONNECTIONS: Final = Path("/sys/class/iscsi_connection")
+_UNITS: Final = "device/target*/*"
 _DISKS: Final = "device/target*/*/block/sd*"
 _TARGET: Final = re.compile(r"[^\s/-][^\s/]*")
 _PORTAL: Final = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|(\w[\w.-]*))(?::([0-9]{1,5}))?", re.ASCII)
@@ -219,7 +220,7 @@ class Target:
 
     def _scan(self, what: str, *, after_login: bool = False) -> None:
         """Look for new LUNs, and wait until they have their links and multipath devices."""
-        before = set(self._disks())
+        before, known = set(self._disks()), self._units()
         for session in self._working_sessions():
             try:
                 _iscsiadm(
@@ -228,18 +229,26 @@ class Target:
             except StorageError:
                 if session in self._working_sessions():  # otherwise this path has just failed
                     raise
+        # The kernel creates a unit's disk only after the scan has returned
+        new = self._units() - (set() if after_login else known)
+        wait_until(lambda: all(any(unit.glob("block/*")) for unit in new), MULTIPATH_SECONDS, POLL_INTERVAL)
         disks = set(self._disks())
         has_new = bool(disks if after_login else disks - before)
         if has_new or len(disks) > sum(len(lun.disks) for lun in self.luns()):
             run_tool(["udevadm", "settle", f"--timeout={COMMAND_SECONDS:.0f}"], what, accept=(0, 1))
         if has_new:
-            wait_until(self._has_multipath_devices, MULTIPATH_SECONDS, POLL_INTERVAL)
+            names = {disk.name for unit in new for disk in unit.glob("block/*")}
+            wait_until(lambda: self._are_complete(names), MULTIPATH_SECONDS, POLL_INTERVAL)
 
-    def _has_multipath_devices(self) -> bool:
-        """On Debian 13, a path that multipathd has claimed has no link, and so no LUN, before its device."""
+    def _units(self) -> set[Path]:
+        """Return the logical units that are disks, also those that have no block device yet."""
+        units = (unit for session in self._working_sessions() for unit in session.glob(_UNITS))
+        return {unit for unit in units if _read(unit / "type") == "0"}
+
+    def _are_complete(self, new_disks: set[str]) -> bool:
+        """A disk's event can reach udev after ``udevadm settle`` has returned."""
         luns = self.luns()
-        unlisted = {disk.name for disk in self._disks()} - {disk for lun in luns for disk in lun.disks}
-        if unlisted and multipath.is_installed():
+        if new_disks - {disk for lun in luns for disk in lun.disks}:
             return False
         return all(lun.is_multipath or not multipath.is_registered(lun.wwid) for lun in luns)
 
