@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import socket
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from enum import StrEnum
 from pathlib import Path
@@ -62,10 +62,13 @@ def name_of(purpose: Purpose, key: str, role: Role) -> str:
     return f"{_prefix(purpose)}{key}-{role}"
 
 
-def drive_nodes(monitor: KeptMonitor) -> dict[str, DriveNode]:
-    """Return the drives that have a medium, by config key. Needs no lock."""
-    children, drives = _children(monitor), {}
-    for block in monitor.execute("query-block"):
+def drive_nodes(monitor: KeptMonitor, blocks: Sequence[Any] | None = None) -> dict[str, DriveNode]:
+    """Return the drives that have a medium, by config key. Needs no lock. ``blocks``: of ``query-block``."""
+    children: Mapping[str, str] = {}
+    if has_views(blocks := monitor.execute("query-block") if blocks is None else blocks):
+        children, blocks = _children(monitor), monitor.execute("query-block")
+    drives = {}
+    for block in blocks:
         if "inserted" in block and "qdev" in block and block["device"].startswith(_DRIVE):
             image, device = block["inserted"], block["qdev"]
             drives[block["device"].removeprefix(_DRIVE)] = DriveNode(
@@ -75,6 +78,13 @@ def drive_nodes(monitor: KeptMonitor) -> dict[str, DriveNode]:
                 image["ro"],
             )
     return drives
+
+
+def has_views(blocks: Iterable[Any]) -> bool:
+    """Return whether a result of ``query-block`` shows the nodes of a view instead of a drive's own."""
+    return any(
+        block["inserted"]["node-name"].startswith(NODE_PREFIX) for block in blocks if "inserted" in block
+    )
 
 
 def node_path(name: str) -> str:

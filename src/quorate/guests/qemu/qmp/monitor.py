@@ -72,7 +72,14 @@ class QmpClient(QMPClient):
     """
 
     def _get_exec_id(self) -> str:
-        return f"quorate-{secrets.token_hex(8)}"
+        return secrets.token_urlsafe(6)  # short, because QEMU polls for each byte
+
+    def _cb_outbound(self, msg: Message) -> Message:
+        """The library formats each message for its debug log, which costs more than all else."""
+        return msg
+
+    def _cb_inbound(self, msg: Message) -> Message:
+        return msg
 
     async def _do_recv(self) -> Message:
         """Skip events and responses that were meant for the previous client and precede the greeting."""

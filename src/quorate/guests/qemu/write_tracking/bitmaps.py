@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from typing import Final
+from typing import Any, Final
 
 from quorate.guests.qemu.disk_view import graph
 from quorate.guests.qemu.disk_view.graph import Role, name_of
@@ -64,17 +64,28 @@ class QemuBitmaps:
         self.monitor = monitor
         self._storages, self._socket = Storages(host), socket_path(host.settings, vmid)
         self._paths: dict[str, str] = {}
-        self.drives = graph.drive_nodes(monitor)
+        self.drives = graph.drive_nodes(monitor, blocks := monitor.execute("query-block"))
         self._keys: dict[str, str] = {}
         """Of the writable drives, by path."""
         self._counts: dict[str, dict[str, int]] = {}
         """Dirty bytes by key and bitmap."""
-        self.refresh()
+        self._load(blocks)
 
     def refresh(self) -> None:
         """Query the bitmaps again, as `read` needs it after the guest has run."""
-        nodes = self.monitor.execute("query-named-block-nodes", {"flat": True})
-        by_name = {node["node-name"]: node for node in nodes}
+        self._load(self.monitor.execute("query-block"))
+
+    def dirty_bytes(self, volid: str, state: str) -> int:
+        """Return a bitmap's count at the last query."""
+        return self._counts[self._drive(volid)[0]][PREFIX + state]
+
+    def _load(self, blocks: Sequence[Any]) -> None:
+        by_name = {
+            block["inserted"]["node-name"]: block["inserted"] for block in blocks if "inserted" in block
+        }
+        if any(drive.node not in by_name for drive in self.drives.values()):  # it is below a view
+            nodes = self.monitor.execute("query-named-block-nodes", {"flat": True})
+            by_name = {node["node-name"]: node for node in nodes}
         for key, drive in self.drives.items():
             if not drive.read_only:
                 node = by_name[drive.node]
