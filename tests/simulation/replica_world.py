@@ -426,6 +426,21 @@ class World:
             source.cut_power()  # it is fenced
         return result
 
+    def confirm(self):
+        """Return whether `target` confirms its replica, as the service asks it without locks."""
+        if len(self.possible.get(self.target, ())) != 1:  # the last run has failed
+            return False
+        source, target, before = Process(self.owner), Process(self.target), self.owner.content(self.disks)
+        source.store.load()
+        states = source.tracker().unchanged(self.jobs[self.target], self.disks)
+        sizes = {volid: source.store.size(volid) for volid in self.disks}
+        target.store.load()
+        if not (states and target.store.is_replica_of(min(states), sizes)):
+            return False
+        for volid, content in before.items():
+            require(_equal(self.target.volumes[volid].stable, content), f"{volid} was confirmed, but differs")
+        return True
+
     def move(self):
         """Give the guest to `target` and reverse the job."""
         old, new = self.owner, self.target

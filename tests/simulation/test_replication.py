@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import itertools
+from contextlib import suppress
 
 import pytest
 
-from tests.simulation.replica_world import FAULTS, FLUSHES, Violation, World, require, shrink
+from tests.simulation.replica_world import FAULTS, FLUSHES, Killed, Violation, World, require, shrink
 from tests.support.seeds import FRESH, seed_of_run
 
 SEED = seed_of_run(1)
@@ -138,6 +139,26 @@ def test_random_lives_on_three_nodes_keep_every_replica_whole():
                     world.check()
                 except Violation as err:
                     pytest.fail(f"seed {seed}: {err}")
+
+
+def test_confirmed_replica_equals_the_guest():
+    answers = []
+    for seed in range(SEED, SEED + WALKS):
+        world = World(seed, nodes="abc")
+        for _ in range(40):
+            choose, owner = world.random, world.owner
+            world.target = choose.choice([*world.jobs])
+            power = owner.start if owner.bitmaps is None else owner.stop
+            rare = (world.grow_disk, owner.kill_qemu, owner.rewrite if owner.bitmaps is None else power)
+            operation = choose.choice([*[world.replicate] * 6, power, power, *rare, world.target.cut_power])
+            owner.is_guest_running = owner.bitmaps is not None and choose.random() < 0.3
+            if choose.random() < 0.2:
+                world.arm(choose.choice(FAULTS[:-1]), choose.randrange(100))
+            with suppress(Killed):
+                operation()
+            world.disarm()
+            answers.append((owner.bitmaps is not None, world.confirm()))
+    assert {*answers} == {(False, False), (False, True), (True, False), (True, True)}
 
 
 def test_both_jobs_stay_incremental_when_the_guest_moves_with_or_without_a_last_run():

@@ -360,6 +360,13 @@ class Driver(ABC):
         """Return whether the volume may hold data that none of its snapshots has."""
         raise self.unsupported(volume, "replicated")
 
+    def unchanged_since(self, snapshots: Mapping[VolumeName, str]) -> dict[VolumeName, str]:
+        """Return `SnapshotIdentity.id` for the volumes that have had no flushed write since that snapshot.
+
+        It leaves out those for which that is unknown, and runs no tool for each volume.
+        """
+        return {}
+
     def revert(self, volume: VolumeName, name: str) -> None:
         """Like `rollback`, but delete our own later snapshots. Raises ForeignSnapshotError."""
         self.rollback(volume, name)

@@ -28,6 +28,16 @@ for volumes in ((*real.volumes, real.volumes[0].replace("disk-", "disk-9")), rea
     record_replica(host.cfs, vmid, replace(real, volumes=volumes))
     print(sum(each.subject == f"guest/{vmid}" for each in check_replicas(host)))
 """
+_CONFIRM = """
+import sys, time; from quorate.node.host import Host
+from quorate.guests.core.replicas.jobs import find_job
+from quorate.guests.replication.sessions import Sessions
+from quorate.guests.replication.unchanged.source import confirm_unchanged
+host = Host()
+job = find_job(host.cfs, sys.argv[1])
+time.sleep(1)
+print(*confirm_unchanged(host, Sessions(host), job.target, {job.id}))
+"""
 _CUT_SECOND_DISK = """#!/bin/sh
 case "$*" in import*disk-1*) head -c 100 | $real "$@";; *) exec $real "$@";; esac
 """
@@ -45,6 +55,20 @@ def snapshots(node, volume):
 
 def check_that_only_a_missing_volume_is_reported(target, vmid):
     assert target.run([PYTHON, "-c", _MISSING, str(vmid)], timeout=TASK_SECONDS).stdout.split() == ["1", "0"]
+
+
+def is_confirmed(node, job):
+    """Return whether the scheduler would confirm the replica instead of running the job."""
+    return node.run([PYTHON, "-c", _CONFIRM, job], timeout=TASK_SECONDS).stdout.split() == [job]
+
+
+def run_until_confirmed(node, job):
+    """A file system finishes some work of its own after a mount, such as writing access times."""
+    for _ in range(5):
+        sh(node, f"pvesr run --id {job}")
+        if is_confirmed(node, job):
+            return
+    pytest.fail(f"the guest of job {job} writes nothing, but its replica is not confirmed")
 
 
 def wait_for_replica(node, vmid, target, after=0):

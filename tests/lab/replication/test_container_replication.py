@@ -9,7 +9,7 @@ from lab.guests.debian_container import ensure_busybox_template
 from lab.roots.layer import HA_DAEMONS
 from tests.lab.containers.support_running_containers import BUSYBOX, upload_template
 from tests.lab.replication.support_containers import COUNTER, HIDDEN_CHANGE, METADATA, Replicated
-from tests.lab.replication.support_replication import sh
+from tests.lab.replication.support_replication import is_confirmed, run_until_confirmed, sh
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 UNUSED_SERVICES = ("pvescheduler", "pvestatd", "pveproxy", "pve-firewall", *HA_DAEMONS)
@@ -211,3 +211,17 @@ def test_older_target_is_named_and_its_job_can_be_removed(ct):
         assert "job removed" in ct.run()
     finally:
         sh(ct.other, f"umount {path}; systemctl restart pvedaemon")
+
+
+def test_idle_container_is_confirmed_until_it_writes_anything(ct):
+    for change in ("chmod 600 /big", "printf x 1<> /big", "echo > /data/new"):  # the mtime is lazy
+        run_until_confirmed(ct.node, ct.job)
+        assert is_confirmed(ct.node, ct.job)
+        ct.sh(change)
+        assert not is_confirmed(ct.node, ct.job), change
+    ct.pct("stop")
+    assert not is_confirmed(ct.node, ct.job)
+    run_until_confirmed(ct.node, ct.job)
+    ct.pct("mount")
+    ct.pct("unmount")
+    assert not is_confirmed(ct.node, ct.job)

@@ -5,10 +5,16 @@ import re
 import pytest
 
 from lab.cluster import wait_writable
+from lab.guests.checking_vm import PYTHON
 from lab.handmade import form_by_hand
 from tests.lab.containers.support_running_containers import prepare_node
 from tests.lab.replication.support_containers import COUNTER, HIDDEN_CHANGE, METADATA, Replicated
-from tests.lab.replication.support_replication import check_that_only_a_missing_volume_is_reported, sh
+from tests.lab.replication.support_replication import (
+    check_that_only_a_missing_volume_is_reported,
+    is_confirmed,
+    run_until_confirmed,
+    sh,
+)
 from tests.lab.storage.support_lvm import speed_up
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -21,6 +27,11 @@ FILL = """
 lvchange --errorwhenfull y local/data; lvcreate -n filler -V 1G -T local/data
 ! dd if=/dev/zero of=/dev/local/filler bs=1M oflag=direct
 """
+PUBLISH_VERSION = """
+from quorate.node.host import Host
+Host().cfs.status_set("kv/version-info", b'{"repoid": "", "quorate": "", "quorate-companions": "1"}')
+"""
+"""As pvestatd would."""
 STORAGE = "\nlvmthin: disks\n\tvgname local\n\tthinpool data\n\tcontent rootdir\n"
 
 
@@ -52,6 +63,13 @@ def test_thin_replica_is_one_moment_and_receives_only_the_changes(ct, allow_warn
     assert earliest <= second <= first <= second + 1
     assert ct.in_replica(METADATA) == ct.on_node(METADATA)
     assert len(ct.cuts(ct.node)) == 2
+
+
+def test_idle_container_on_thin_volumes_is_confirmed_until_it_writes(ct):
+    ct.other.run([PYTHON, "-c", PUBLISH_VERSION])
+    run_until_confirmed(ct.node, ct.job)
+    ct.sh("printf x 1<> /big")
+    assert not is_confirmed(ct.node, ct.job)
 
 
 def test_thin_replica_is_checked_for_missing_volumes(ct):

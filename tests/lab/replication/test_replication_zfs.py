@@ -9,7 +9,7 @@ import pytest
 from lab.guests.debian_container import ensure_busybox_template
 from lab.roots.layer import HA_DAEMONS
 from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
-from tests.lab.replication.support_replication import ReplicatedVM, sh
+from tests.lab.replication.support_replication import ReplicatedVM, is_confirmed, sh
 from tests.lab.storage.support_moves import add_zfs
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
@@ -59,7 +59,11 @@ def replicate_zvol(first, second):
     assert "incremental sync" in replicate(first, 102)
     assert read(second) == ["one", "two"]
 
+    sh(first, f"zfs snapshot {dataset}@foreign")
+    assert is_confirmed(first, "102-0")
+    sh(first, f"zfs destroy {dataset}@foreign")
     write(first, "lost", 2)
+    assert not is_confirmed(first, "102-0")  # the write is only in the intent log
     sh(first, "zpool sync")
     fail_over("qemu-server/102.conf", first, second)
     write(second, "three", 3)

@@ -12,7 +12,8 @@ from quorate.guests.core.replicas.lost_writes import list_lost
 from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.qemu.qmp.monitor import ask
 from quorate.guests.qemu.run import control
-from quorate.guests.replication.bitmaps import method
+from quorate.guests.qemu.write_tracking.direct_reads import DirectReads
+from quorate.guests.replication.bitmaps import method, source
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.bitmaps.sender import Offer
 from quorate.storage.names import StorageError
@@ -282,3 +283,28 @@ def test_removal_deletes_replica_bitmaps_and_records_but_not_another_jobs(vm, re
     assert bitmaps(vm) == set()
     for host in (vm.host, replica.host):
         assert list(host.settings.at(f"/var/lib/pve-manager/replicas/{VMID}").iterdir()) == []
+
+
+@pytest.mark.parametrize("writes_meanwhile", [False, True])
+def test_small_changes_need_a_view_only_if_the_guest_writes_while_they_are_read(
+    vm, replica, writer, monkeypatch, writes_meanwhile
+):
+    start(vm)
+    replica.replicate()
+    for key in DISKS:
+        writer.request(key, 0, 512, 1)
+    content, open_view, views = DirectReads.content, source.open_view, []
+
+    def read_and_write(reads, volid, ranges):
+        result = content(reads, volid, ranges)
+        for key in DISKS if writes_meanwhile else ():
+            line = f'qemu-io drive-{key} "write -P {2 + len(reads.copies)} 0 512"'
+            reads._bitmaps.monitor.execute("human-monitor-command", {"command-line": line})
+        return result
+
+    monkeypatch.setattr(DirectReads, "content", read_and_write)
+    monkeypatch.setattr(
+        source, "open_view", lambda *args, **more: views.append(1) or open_view(*args, **more)
+    )
+    assert_incremental(vm, replica, 2)
+    assert (len(views), len(bitmaps(vm)), view_remains(vm)) == (writes_meanwhile, 1, [])

@@ -263,12 +263,13 @@ def test_state_survives_a_rename_of_the_target_and_a_damaged_file_is_set_aside(c
     assert cluster.settings.at(f"{STATE_FILE}.bad").read_text() == '{"100": '
 
 
-def test_schedule_of_seconds_has_a_worker_that_exits_with_its_job(cluster):
+def test_all_jobs_share_one_service_and_a_worker_of_its_own_exits_with_its_job(cluster):
     cluster.create(schedule="*:*:0/10")
+    cluster.create("101-0", schedule="*:*:0/30")
     planner, names = ReplicationPlanner(cluster.settings), []
     planner._host = cluster.host
     planner.poll(cluster.now, SimpleNamespace(spawn=lambda name, work: names.append(name)))
-    assert (names, cluster.round()) == (["replication 100-0"], [])
+    assert (names, cluster.round()) == (["replication"], [])
     end = cluster.now + 45
 
     def sleep(seconds):

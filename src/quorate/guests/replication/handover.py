@@ -17,6 +17,7 @@ from quorate.guests.core.replicas.method import Peer
 from quorate.guests.core.replicas.records import (
     Replica,
     forget_replica,
+    keep_confirmed_time,
     read_replica,
     record_replica,
     withdraw_volumes,
@@ -89,4 +90,6 @@ def _redirect(host: Host, vmid: int, owner: str, *, previous: str | None) -> Non
         for old, new in zip(jobs, plan.after_move(jobs, owner), strict=True):
             if new.target != old.target:
                 forget_replica(host.cfs, vmid, new.target)
+            elif new.source != old.source:
+                keep_confirmed_time(host.cfs, old)
             set_job(file, new.id, {"target": new.target, "source": new.source})

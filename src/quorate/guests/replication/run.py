@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.errors import ClusterError, raising
 from quorate.base.process.commands import CommandError
@@ -15,6 +15,7 @@ from quorate.config.replication import Job, remove_job
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.entries import digest_of, layout_of
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import editing, find_job, job_to, jobs_of
 from quorate.guests.core.replicas.left_snapshots import forget_left
@@ -45,12 +46,15 @@ from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.replication.job_log import JobLog, log_path
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.snapshots.source import SnapshotMethod
-from quorate.guests.replication.status import read_layout
+from quorate.guests.replication.status import read_config_bytes
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import TaskInterrupted
 from quorate.tasks.upid import process_start_time
+
+if TYPE_CHECKING:
+    from quorate.guests.replication.sessions import Sessions
 
 FAILURES: Final = (
     ReplicationError,
@@ -71,10 +75,13 @@ class Runner:
     """Runs one job of a guest of this node, any number of times. Hold the guest's migration lock.
 
     ``method``: used instead of a new one if the guest needs dirty bitmaps; it is not closed.
+    ``sessions``: the connections that it shares with the runners of other guests.
     """
 
-    def __init__(self, host: Host, guest: Guest, method: Method | None = None) -> None:
-        self._host, self._guest = host, guest
+    def __init__(
+        self, host: Host, guest: Guest, method: Method | None = None, *, sessions: Sessions | None = None
+    ) -> None:
+        self._host, self._guest, self._sessions = host, guest, sessions
         self._bitmaps, self._owns_method = method, method is None
         self._peer: tuple[str | None, Peer] | None = None
         self._freezes: list[float] = []
@@ -89,7 +96,7 @@ class Runner:
         settings, clock = self._host.settings, self._host.clock
         self._check_unlocked(job)
         with raising(BusyError, CfsError):
-            changed, layout = last_change(self._host.cfs, job.guest), read_layout(self._host, job.guest)
+            changed, config = last_change(self._host.cfs, job.guest), read_config_bytes(self._host, job.guest)
         if int(clock.now()) in (States(settings).of(job).last_sync, changed):  # both have whole seconds
             clock.sleep(1 - clock.now() % 1)
         started, begin = int(clock.now()), clock.monotonic()
@@ -105,7 +112,8 @@ class Runner:
                 last_node=host.node,
                 pid=pid,
                 ptime=ptime,
-                layout=layout,
+                layout=None if config is None else layout_of(config),
+                config=None if config is None else digest_of(host.node, config),
             ),
         )
         self._freezes = []
@@ -117,6 +125,8 @@ class Runner:
             self._replicate(host, job, state, compare)
         except (*FAILURES, TaskInterrupted, KeyboardInterrupt) as err:
             self.close()
+            if self._sessions is not None:
+                self._sessions.forget_address(job.target)
             text = str(err).strip() or "interrupted"
             host.out.line(f"end replication job with error: {text}")
             self._finish(
@@ -241,6 +251,7 @@ class Runner:
             lambda old: replace(
                 old,
                 last_sync=started,
+                confirmed=0,
                 storeid_list=storages,
                 sent=sent,
                 last_compare=compared,
@@ -278,6 +289,8 @@ class Runner:
 
     def _connect(self, host: Host, job: Job) -> tuple[str | None, Peer]:
         """Finding an address in a network costs a connection, so it is kept until a run fails."""
+        if self._sessions is not None:
+            return self._sessions.find(job.target)
         network = replication_network(host)
         if (
             network is None
@@ -291,7 +304,8 @@ class Runner:
         if name == "snapshot":
             return SnapshotMethod(host, self._guest)
         if self._bitmaps is None:
-            self._bitmaps = self._guest.journaled_method()
+            shared = self._sessions and self._sessions.method(self._guest)
+            self._bitmaps = shared or self._guest.journaled_method()
         return self._bitmaps
 
 

@@ -13,7 +13,8 @@ from quorate.guests.core.replicas.entries import layout_of
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.guests.core.replicas.marks import last_change
 from quorate.guests.core.replicas.plan import JobState
-from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.records import read_recorded
+from quorate.guests.core.replicas.snapshots.marker import marked_guests
 from quorate.guests.core.replicas.state import States
 from quorate.node.host import Host
 
@@ -29,9 +30,9 @@ class JobStatus:
     """replication.cfg does not name this node as the source yet."""
 
 
-def read_status(host: Host) -> list[JobStatus]:
-    """Return the jobs of this node's guests, ordered by guest. Raises CfsError."""
-    jobs = local_jobs(host)
+def read_status(host: Host, guest: int | None = None) -> list[JobStatus]:
+    """Return the jobs of this node's guests, or of one, ordered by guest. Raises CfsError."""
+    jobs = [job for job in local_jobs(host) if guest in (None, job.guest)]
     if not jobs:
         return []
     states, members = States(host.settings), host.cfs.members().nodes
@@ -47,7 +48,7 @@ def read_status(host: Host) -> list[JobStatus]:
             layout=read_layout(host, job.guest),
         )
         if is_online:
-            replica = read_replica(host.cfs, job)
+            replica = read_recorded(host.cfs, job)
             due = plan.with_repair(due, state, len(replica.volumes) if replica else 0)
         problem = "unable to sync to local node" if job.target == host.node else plan.schedule_problem(job)
         if problem is not None and not job.remove_job:
@@ -56,9 +57,26 @@ def read_status(host: Host) -> list[JobStatus]:
     return statuses
 
 
+def needs_tidying(host: Host, statuses: list[JobStatus]) -> bool:
+    """Return whether a guest has arrived by a failover, or a deleted job has a state. Raises CfsError."""
+    stored = sum(map(len, States(host.settings).guests.values()))
+    if any(status.needs_repair for status in statuses):
+        return True
+    if stored > sum(status.state != JobState() for status in statuses):
+        return True
+    marked = marked_guests(host.settings)
+    guests = host.cfs.guests() if marked else {}
+    return any(vmid in guests and guests[vmid].node == host.node for vmid in marked)
+
+
 def read_layout(host: Host, vmid: int) -> str | None:
     """Return `layout_of` a guest of this node; None if it has left. Raises CfsError."""
+    return None if (config := read_config_bytes(host, vmid)) is None else layout_of(config)
+
+
+def read_config_bytes(host: Host, vmid: int) -> bytes | None:
+    """Return the config of a guest of this node; None if it has left. Raises CfsError."""
     for kind in ("qemu", "lxc"):
         with suppress(FileNotFoundError):
-            return layout_of(host.cfs.read(path_of(host.node, kind, vmid)))
+            return host.cfs.read(path_of(host.node, kind, vmid))
     return None

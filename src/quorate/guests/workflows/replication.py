@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.config.guest import path_of
@@ -28,6 +28,9 @@ from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
 
+if TYPE_CHECKING:
+    from quorate.guests.replication.sessions import Sessions
+
 _log = logging.getLogger(__name__)
 
 ROUND_LOCK: Final = "/var/lock/pvesr.lck"
@@ -37,14 +40,16 @@ GUEST_LOCK_TIMEOUT: Final = 2.0
 MANUAL_LOCK_TIMEOUT: Final = 30.0
 HANDOVER_GRACE: Final = 30.0
 WORKER_POLL: Final = 1.0
-"""Seconds after which a fast job's worker notices a change of its job."""
+"""Seconds after which `run_worker` notices a change of its job."""
 WORKER_LIFETIME: Final = 86400.0
-"""A worker is replaced after this, so that it follows an upgrade even if the scheduler was killed."""
+"""A worker is replaced after this, so that its receivers follow an upgrade of their nodes."""
 
 Echo = Callable[[str], None] | None
 
 
-def run_job(host: Host, job_id: str, *, echo: Echo = None, compare: bool = False) -> None:
+def run_job(
+    host: Host, job_id: str, *, echo: Echo = None, compare: bool = False, sessions: Sessions | None = None
+) -> None:
     """Run one job now. Raises what `run.FAILURES` lists."""
     job = find_job(host.cfs, job_id)
     if job is None:
@@ -58,7 +63,7 @@ def run_job(host: Host, job_id: str, *, echo: Echo = None, compare: bool = False
     if guest.node != host.node:
         raise ReplicationError(f"guest '{job.guest}' is not on local node: run this on node '{guest.node}'")
     with (
-        closing(Runner(host, load_guest(host, job.guest))) as runner,
+        closing(Runner(host, load_guest(host, job.guest), sessions=sessions)) as runner,
         guest_lock(host, job.guest, MANUAL_LOCK_TIMEOUT),
     ):
         runner.run(_current(host, job), log=echo, compare=compare)
@@ -67,7 +72,7 @@ def run_job(host: Host, job_id: str, *, echo: Echo = None, compare: bool = False
 def run_round(host: Host, *, echo: Echo = None, notify: bool = True, with_fast: bool = False) -> list[str]:
     """Run each due job once, one after the other; return the IDs of those that failed.
 
-    ``with_fast``: also the jobs that have a worker of their own. Raises ReplicationError, CfsError.
+    ``with_fast``: also the jobs with a schedule of seconds. Raises ReplicationError, CfsError.
     """
     with ExitStack() as stack:
         try:
@@ -76,7 +81,7 @@ def run_round(host: Host, *, echo: Echo = None, notify: bool = True, with_fast: 
             raise BusyError(f"replication jobs are already running on this node: {err}") from err
         host.cfs.require_quorate()
         iteration = int(host.clock.now())
-        _tidy(host)
+        tidy(host)
         tried, failed = set(), []
         while due := [
             status
@@ -95,8 +100,18 @@ def run_round(host: Host, *, echo: Echo = None, notify: bool = True, with_fast: 
         return failed
 
 
+def run_if_due(host: Host, job_id: str, sessions: Sessions) -> bool:
+    """Run a job for the scheduler; return False if its guest was busy. Raises CfsError, GuestError."""
+    vmid, now = int(job_id.partition("-")[0]), host.clock.now()
+    for status in read_status(host, vmid):
+        if status.job.id == job_id and is_due(status, now):
+            with closing(Runner(host, load_guest(host, vmid), sessions=sessions)) as runner:
+                return _attempt(host, runner, status.job, None, True, int(now)) is not None
+    return True
+
+
 def run_worker(host: Host, job_id: str) -> None:
-    """Run a fast job whenever it is due, until it is no longer one of this node. Raises CfsError."""
+    """Run one fast job whenever it is due, without the scheduler, while it is local. Raises CfsError."""
     end = host.clock.monotonic() + WORKER_LIFETIME
     with ExitStack() as stack:
         runner = None
@@ -172,7 +187,7 @@ def _current(host: Host, job: Job) -> Job:
     return current
 
 
-def _tidy(host: Host) -> None:
+def tidy(host: Host) -> None:
     """Drop the state of jobs that are gone, and take over the guests that arrived by a failover."""
     guests, file = host.cfs.guests(), read_file(host.cfs)
     for key, entries in States(host.settings).guests.items():
@@ -232,7 +247,7 @@ def _report(host: Host, job: Job, error: str, notify: bool) -> None:
     if not (notify and state.fail_count and plan.should_notify(state, now)):
         return
     update_state(host.settings, job, lambda old: replace(old, last_notice=now))
-    last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(state.last_sync)) if state.last_sync else "none"
+    last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(state.current_at)) if state.last_sync else "none"
     lines = [
         f"Replication job '{job.id}' of guest {job.guest} from node '{host.node}' to '{job.target}' failed.",
         "",

@@ -39,6 +39,9 @@ _INODES_PER_CHUNK: Final = 256
 _INODE: Final = struct.Struct("<H10xI10xH4xI")
 """Mode, ctime, number of links, flags."""
 _HEADER, _LEAF, _INDEX = struct.Struct("<HH2xH4x"), struct.Struct("<4xHHI"), struct.Struct("<4xIH2x")
+_JOURNAL: Final = struct.Struct(">I20xII")
+"""The journal's superblock: magic, number of the next transaction, first block in use or 0."""
+_JOURNAL_MAGIC: Final = 0xC03B3998
 _GROUP: Final = struct.Struct("<IIIH4xH12xIII")
 
 
@@ -74,6 +77,21 @@ def mount_identity(read: Read) -> bytes:
     """
     block = read(1024, 1024)
     return block[0x68:0x78] + block[0x2C:0x30] + block[0x34:0x36] + block[0x40:0x44]
+
+
+def quiet_mark(read: Read, size: int) -> str | None:
+    """Return a text that stays the same until a mounted file system commits another transaction.
+
+    A freeze empties the journal, and the next commit notes in the journal's superblock that it is in use.
+    Every write to a file needs a commit, for its mtime. None: the journal is in use, or proves nothing.
+    """
+    with suppress(UnsupportedError):
+        image = _Image(read, size, is_live=True)
+        if image.has_exact_times and (extents := image.journal_extents()):
+            magic, sequence, start = _JOURNAL.unpack(read(extents[0][0], _JOURNAL.size))
+            if magic == _JOURNAL_MAGIC and not start:
+                return f"{image.identity.hex()}:{sequence}"
+    return None
 
 
 class Surveyor:
@@ -141,6 +159,7 @@ class _Image:
         self._descriptor_size = number(0xFE, 2) if incompatible & _64BIT else 32
         self._group_blocks, self._group_inodes = number(0x20), number(0x28)
         self._first_inode, self._inode_size, self._journal = number(0x54), number(0x58, 2), number(0xE0)
+        self.has_exact_times = self._inode_size > 128
         self._special = {number(offset) for offset in _SPECIAL_INODES}
         self._tree_blocks: set[int] = set()
         if not (
@@ -173,12 +192,17 @@ class _Image:
 
     def journal(self) -> list[Range]:
         """Return the journal without its superblock. A freeze or an unmount leaves no transaction in it."""
+        if not (extents := self.journal_extents()):
+            return []
+        (start, end), *rest = extents
+        return [(start + self._block_size, end), *rest]
+
+    def journal_extents(self) -> tuple[Range, ...]:
         table, size = next(self.groups()).inode_table, self._inode_size
         inode = self._at(table, size, (self._journal - 1) * size)
         if not _INODE.unpack_from(inode)[3] & _EXTENTS or not (file := self.file(self._journal, inode)):
-            return []
-        (start, end), *rest = file.extents
-        return [(start + self._block_size, end), *rest]
+            return ()
+        return file.extents
 
     def inode_chunks(self, group: _Group) -> Iterator[tuple[int, bytes, bytes]]:
         """Yield first inode number, bitmap and content of each used part of a group's inode table."""

@@ -150,12 +150,15 @@ class LocalVolumes:
         driver, volume = self._resolve(volid)
         driver.create_snapshot(volume, name)
 
+    def _activate(self, storage: str) -> Driver:
+        driver = self._driver_of(storage)
+        driver.activate()
+        return driver
+
     def _resolve(self, volid: str) -> tuple[Driver, VolumeName]:
         storage, name = parse_volume_id(volid)
         if storage not in self._drivers:
-            driver = self._driver_of(storage)
-            driver.activate()
-            self._drivers[storage] = driver
+            self._drivers[storage] = self._activate(storage)
         driver = self._drivers[storage]
         volume = driver.parse_name(name)
         if volume.owner != self._vmid or volume.content != "images":

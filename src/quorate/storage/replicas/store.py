@@ -117,10 +117,14 @@ class Store:
         """Take the lock, load the record and, by default, `recover`."""
         with self.directory.lock():
             self.directory.sync()  # a killed process may have left a record that a power failure would undo
-            self.record, self._sizes = read_record(self.directory), {}
+            self.load()
             if recover:
                 self.recover()
             yield self.record
+
+    def load(self) -> None:
+        """Read the record. Without the lock, use only the methods that change nothing."""
+        self.record, self._sizes = read_record(self.directory), {}
 
     def recover(self) -> None:
         """Apply the journal of a committed run, if there is one."""
@@ -164,6 +168,17 @@ class Store:
     def equals(self, volid: str, state: str) -> bool:
         """Return whether nothing has written, or begun to write, to a volume since it had a state."""
         return (self.entry(volid) or Entry()).states.get(state) == ()
+
+    def is_replica_of(self, state: str, sizes: Mapping[str, int]) -> bool:
+        """Return whether volumes of these sizes were received in that state, and are untouched since."""
+        return self.record.pending is None and all(
+            (entry := self.entry(volid)) is not None
+            and entry.complete
+            and not entry.written
+            and entry.states.get(state) == ()
+            and self.size(volid) >= size
+            for volid, size in sizes.items()
+        )
 
     def claim(self, volids: Iterable[str]) -> dict[str, Entry]:
         """Invalidate the states of volumes that are about to be written; return their previous entries."""

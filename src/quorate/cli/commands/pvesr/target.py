@@ -78,8 +78,8 @@ def target_commands(settings: Settings) -> Iterator[Command]:
         group=2,
         run=partial(_receive_disks, settings),
         positionals=("vmid",),
-        description="Receive a VM's changed clusters on standard input.",
-        parameters={"vmid": String(description="The VM.", format="pve-vmid")},
+        description="Receive changed clusters on standard input.",
+        parameters={"vmid": String(description="The guest, if only one.", format="pve-vmid", optional=True)},
         internal=True,
         in_caller=True,
     )
@@ -130,7 +130,7 @@ def _prune(host: Host, params: Params) -> None:
 def _receive_disks(settings: Settings, params: Params) -> int:
     from quorate.guests.replication.bitmaps.target import serve
 
-    return serve(Host(settings=settings), int(params["vmid"]))
+    return serve(Host(settings=settings), int(params.get("vmid", 0)))
 
 
 def _set_state(host: Host, params: Params) -> None:

@@ -66,3 +66,8 @@ def layout_of(config: bytes) -> str:
     found = entries(GuestFile(decode(config)).current.values)
     disks = sorted((entry.volume, entry.size) for entry in found if entry.replicate)
     return f"{zlib.crc32(ascii(disks).encode()):08x}"
+
+
+def digest_of(node: str, config: bytes) -> str:
+    """Return a digest that changes with every line of a config, and when the guest moves."""
+    return f"{zlib.crc32(config):08x}@{node}"

@@ -27,6 +27,8 @@ BLOCKED_FAILS: Final = 600
 DAY: Final = 86400
 COMPARE_INTERVAL: Final = 30 * DAY
 """Dirty bitmaps miss writes by other programs, so the content is compared this often."""
+CONFIRMED_FOR: Final = DAY
+"""After this, an unchanged guest gets a run again, since runs also delete what is obsolete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +63,15 @@ class JobState:
     """Seconds for which the last run froze the container; 0 if it was stopped, None for a VM."""
     volume_count: int | None = None
     """How many volumes the last successful run copied."""
+    confirmed: int = 0
+    """When the guest was last found equal to its replica, instead of a run."""
+    config: str | None = None
+    """`entries.digest_of` the config at the start of the last run."""
+
+    @property
+    def current_at(self) -> int:
+        """Return the time of the last run or confirmation that succeeded."""
+        return max(self.last_sync, self.confirmed) if self.last_sync else 0
 
 
 def next_sync(
@@ -105,6 +116,27 @@ def with_repair(due: int, state: JobState, recorded: int) -> int:
     return min(due or repair, repair)
 
 
+def may_confirm(job: Job, state: JobState, now: int) -> bool:
+    """Return whether a due job needs no run, provided that its guest and replica are unchanged."""
+    return (
+        not (job.remove_job or state.fail_count or state.error or state.blocked_since or state.pid)
+        and 0 < state.last_try == state.current_at < now < state.last_sync + CONFIRMED_FOR
+        and not should_compare(state, now)
+    )
+
+
+def after_confirmation(state: JobState, started: int) -> JobState:
+    """A run or ``schedule-now`` that came in between has precedence."""
+    if state.pid or not 0 < state.last_try == state.current_at < started:
+        return state
+    return replace(state, last_try=started, last_iteration=started, confirmed=started)
+
+
+def deadline(job: Job, due: int) -> int:
+    """Return when a job that is due will have missed a whole interval."""
+    return (None if schedule_problem(job) else parse_schedule(job.schedule).next_after(due)) or due
+
+
 def _next_retry(job: Job, state: JobState) -> int:
     delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
     retry = state.last_try + delays[min(state.fail_count, len(delays)) - 1]
@@ -142,7 +174,7 @@ def has_ended(job: Job, now: float) -> bool:
 
 
 def is_fast(job: Job) -> bool:
-    """Return whether the job can run more than once a minute. Such a job has its own worker."""
+    """Return whether the job can run more than once a minute."""
     try:
         return not job.remove_job and len(parse_schedule(job.schedule).seconds) > 1
     except CalendarError:

@@ -15,6 +15,7 @@ from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
 from quorate.cfs.peers import proxmox_nodes
 from quorate.config.replication import Job
+from quorate.guests.core.replicas.confirmations import read_confirmations
 from quorate.guests.core.replicas.jobs import jobs_of, read_jobs
 from quorate.guests.core.replicas.left_disks import forget_left_disks
 from quorate.guests.core.replicas.plan import after_move
@@ -27,12 +28,12 @@ class Replica:
     node: str
     job: str
     time: int
-    """The Unix time at which its run started; it has all that the guest had flushed by then."""
+    """When its last run or confirmation started; it has all that the guest had flushed by then."""
     volumes: tuple[str, ...]
 
 
 def read_replicas(cfs: Cfs) -> dict[int, list[Replica]]:
-    """Return the replicas of all guests that have one, newest first. Costs one cached read per job."""
+    """Return the replicas of all guests that have one, newest first. Costs two cached reads per job."""
     by_guest: dict[int, list[Job]] = {}
     for job in read_jobs(cfs):
         by_guest.setdefault(job.guest, []).append(job)
@@ -57,7 +58,23 @@ def unrecorded_targets(cfs: Cfs, vmid: int, owner: str) -> set[str]:
 
 
 def read_replica(cfs: Cfs, job: Job) -> Replica | None:
-    """Return the job's replica. A record that is damaged or of a later version counts as none."""
+    """Return the job's replica, with the time of its last run or confirmation."""
+    replica = read_recorded(cfs, job)
+    if replica is not None and job.source is not None:
+        confirmed = read_confirmations(cfs, job.source).get(job.id)
+        if confirmed is not None and confirmed.recorded == replica.time < confirmed.time:
+            return replace(replica, time=confirmed.time)
+    return replica
+
+
+def keep_confirmed_time(cfs: Cfs, job: Job) -> None:
+    """Call before a job gets another source, which does not have the confirmations of the present one."""
+    if (replica := read_replica(cfs, job)) is not None and replica != read_recorded(cfs, job):
+        record_replica(cfs, job.guest, replica)
+
+
+def read_recorded(cfs: Cfs, job: Job) -> Replica | None:
+    """Return the record without confirmations. One that is damaged or of a later version counts as none."""
     try:
         values = json.loads(cfs.read(_path(job.target, job.guest)))
         if (values["version"], values["job"]) != (VERSION, job.id) or job.remove_job:

@@ -6,7 +6,8 @@ import json
 import syslog
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, replace
+from copy import deepcopy
+from dataclasses import replace
 from typing import Any, Final
 
 from quorate.base.durable import write_file
@@ -25,7 +26,9 @@ Entries = dict[str, dict[str, Any]]
 """The states of one guest's jobs, by ``local/TARGET``."""
 
 _SECONDS: Final = frozenset({"duration", "freeze"})
-_TEXTS: Final = frozenset({"last_node", "error", "job", "method", "layout"})
+_TEXTS: Final = frozenset({"last_node", "error", "job", "method", "layout", "config"})
+_valid: dict[str, Entries] = {}
+"""The entries that were last checked: each run reads the whole file several times."""
 
 
 class States:
@@ -69,12 +72,22 @@ def await_runs(host: Host, vmid: int) -> None:
 
 def update_state(settings: Settings, job: Job, change: Callable[[JobState], JobState]) -> JobState:
     """Change a job's state durably, and return the new one."""
+    return update_states(settings, {job: change})[job]
+
+
+def update_states(
+    settings: Settings, changes: Mapping[Job, Callable[[JobState], JobState]]
+) -> dict[Job, JobState]:
+    """Like `update_state` for several jobs, with one write."""
+    new = {}
     with _editing(settings) as states:
-        state = replace(change(states.of(job)), job=job.id)
-        entries = states.guests.setdefault(str(job.guest), {})
-        values = {**entries.pop(_stored_key(entries, job), {}), **asdict(state)}
-        entries[key_of(job.target)] = {key: value for key, value in values.items() if value is not None}
-    return state
+        for job, change in changes.items():
+            state = new[job] = replace(change(states.of(job)), job=job.id)
+            entries = states.guests.setdefault(str(job.guest), {})
+            values = entries.pop(_stored_key(entries, job), {})
+            values |= {key: getattr(state, key) for key in JobState.__slots__}
+            entries[key_of(job.target)] = {key: value for key, value in values.items() if value is not None}
+    return new
 
 
 def set_guest_state(settings: Settings, vmid: int, entries: Entries) -> None:
@@ -145,7 +158,10 @@ def _parse(content: bytes) -> dict[str, Entries]:
     guests = json.loads(content.strip() or b"{}")
     if not isinstance(guests, dict):
         raise ValueError("expected an object")
-    return {vmid: _checked(entries) for vmid, entries in guests.items()}
+    for vmid, entries in guests.items():
+        if vmid not in _valid or entries != _valid[vmid]:
+            _valid[vmid] = deepcopy(_checked(entries))
+    return guests
 
 
 def _checked(entries: object) -> Entries:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -83,6 +83,16 @@ def frozen_file_systems(host: Host, vmid: int, volids: Iterable[str]) -> Iterato
                         fcntl.ioctl(root, _FREEZE, 0)
                         stable.add(point.volume)
         yield stable
+
+
+def flush_volumes(host: Host, vmid: int, volids: Collection[str]) -> None:
+    """Write these mounted volumes to stable storage, while the container runs. Hold its config lock."""
+    with failing():
+        points = mount_points(ConfigStore(host, vmid, "lxc").read().current.values)
+        with _writable_roots(host, vmid, (point for point in points if point.volid in volids)) as roots:
+            if missing := {*volids} - {point.volid for point in roots.values()}:
+                raise GuestError(f"unable to flush '{min(missing)}': it is not mounted for writing")
+            _flush(roots)
 
 
 def thaw_abandoned(host: Host, vmid: int) -> bool:

@@ -87,6 +87,12 @@ class Monitors:
         """Run one conversation until it ends, fails or times out. It keeps the responses so far."""
         self._talk({vmid: conversation})
 
+    def converse_with_all(self, conversations: Mapping[int, Conversation]) -> None:
+        """Like `converse`, in parallel. Each group of `MAX_AT_ONCE` gets the whole timeout."""
+        vmids = [*conversations]
+        for first in range(0, len(vmids), MAX_AT_ONCE):
+            self._talk({vmid: conversations[vmid] for vmid in vmids[first : first + MAX_AT_ONCE]})
+
     @staticmethod
     def _what(vmid: int) -> str:
         return f"ask the monitor of VM {vmid}"

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from quorate.storage.replicas.clusters import Ranges, union
-from quorate.storage.replicas.record import Entry, Record, States
+from quorate.storage.replicas.record import Entry, Record, States, job_of
 from quorate.storage.replicas.store import Directory, Store, read_record, write_record
 
 
@@ -68,6 +68,16 @@ class Tracker:
         if self._bitmaps is None or not self._is_in_qemu(volid):
             return known
         return {state: union(earlier, self._bitmaps.read(volid, state)) for state, earlier in known.items()}
+
+    def unchanged(self, job: str, volids: Collection[str]) -> set[str]:
+        """Return the job's states since which no write to any of the volumes has completed.
+
+        It needs no lock if the bitmaps were queried before the store was loaded: a state leaves the durable
+        record before a write, and the earlier changes in the second record only grow.
+        """
+        changes = (self.changes(volid, lambda state: job_of(state) == job) for volid in volids)
+        states = [{state for state, ranges in each.items() if not ranges} for each in changes]
+        return set.intersection(*states) if states else set()
 
     def begin(self, state: str, volids: Collection[str]) -> None:
         """Start to track the changes since a new state, whose content is taken afterwards."""

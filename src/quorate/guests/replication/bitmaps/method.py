@@ -34,6 +34,8 @@ class BitmapMethod:
     def __init__(self, host: Host, *, is_migrating: bool = False) -> None:
         """``is_migrating``: the target may have a QEMU that waits for the guest."""
         self._host, self._is_migrating = host, is_migrating
+        self.shared: Callable[[Peer], RemoteTarget | None] = lambda _: None
+        """Returns a connection that also serves other guests, if the peer supports that."""
         self._target: RemoteTarget | None = None
 
     def replicate(self, run: Run) -> int:
@@ -64,8 +66,11 @@ class BitmapMethod:
             target.log, target.throttle = run.log, Throttle(run.rate).wait
             target.withdraw = lambda volids: withdraw_volumes(self._host.cfs, run.vmid, volids, run.peer.node)
             target.channel.timeout = timeout or RESPONSE_TIMEOUT
+            source = self._source(run, self._reporter(run, target), is_paused=is_paused)
+            if isinstance(source, VmSource) and not (run.compare or self._is_migrating):
+                source.target_states = lambda: target.states
             return sender.replicate(
-                self._source(run, self._reporter(run, target), is_paused=is_paused),
+                source,
                 target,
                 new_state(run.job),
                 log=run.log,
@@ -123,14 +128,20 @@ class BitmapMethod:
     def _connected(self, vmid: int, peer: Peer) -> Iterator[RemoteTarget]:
         if self._target is not None and (self._target.peer != peer or not self._target.is_alive()):
             self.close()
+        target = self._target
         try:
-            if self._target is None:
-                self._target = RemoteTarget(self._host, vmid, peer)
-                self._introduce(self._target)
+            if target is None:
+                if (target := self.shared(peer)) is None:
+                    target = self._target = RemoteTarget(self._host, vmid, peer)
+                else:
+                    target.select_guest(vmid)
+                self._introduce(target)
             with _as_replication_error():
-                yield self._target
+                yield target
         except BaseException:
-            self.close()  # makes the target give the run up
+            self._target = None
+            if target is not None:
+                target.close()  # makes it give the run up
             raise
 
     def _reporter(self, run: Run, target: RemoteTarget) -> Callable[[int], None]:

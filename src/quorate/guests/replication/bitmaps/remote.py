@@ -21,6 +21,7 @@ from quorate.storage.stall import has_exited, kill_process
 GREETING_TIMEOUT: Final = 60.0
 RESPONSE_TIMEOUT: Final = 3600.0
 """Seconds; applying a journal takes its time. SSH notices a dead node, and the target a dead storage."""
+CONFIRM_TIMEOUT: Final = 60.0
 EXIT_TIMEOUT: Final = 5.0
 MAX_NOISE: Final = 1 << 16
 """Bytes that the target's shell may print before the greeting."""
@@ -34,16 +35,20 @@ class OutdatedTargetError(ReplicationError):
 class RemoteTarget:
     """See `sender.Target`. Methods raise ReplicationError; after that only `close` may be called."""
 
-    def __init__(self, host: Host, vmid: int, peer: Peer) -> None:
+    def __init__(self, host: Host, vmid: int | None, peer: Peer) -> None:
+        """``vmid`` None: for any guest, see `select_guest`. Versions up to 0.4 do not support that."""
         self.peer, self._source_node = peer, host.node
         self.log: Callable[[str], None] = print
         self.throttle: Callable[[int], None] = lambda _: None
         self.withdraw: Callable[[list[str]], None] = lambda _: None
         """Told of the volumes that the target lacks, or has only in part."""
         self.is_migrating = False
+        self.states: Mapping[str, States] = {}
+        """The result of the last `prepare`."""
         with ExitStack() as stack:
             self._errors = stack.enter_context(tempfile.TemporaryFile())
-            argv, pipe = peer.command(host, "pvesr", "receive-disks", str(vmid)), subprocess.PIPE
+            guest, pipe = [] if vmid is None else [str(vmid)], subprocess.PIPE
+            argv = peer.command(host, "pvesr", "receive-disks", *guest)
             try:
                 self._process = start(argv, stdin=pipe, stdout=pipe, stderr=self._errors, own_session=True)
             except CommandError as err:
@@ -62,6 +67,18 @@ class RemoteTarget:
 
     def close(self) -> None:
         self._resources.close()
+
+    def select_guest(self, vmid: int) -> None:
+        """Continue as a new connection for this guest would."""
+        self.log, self.channel.timeout = print, RESPONSE_TIMEOUT
+        self._send("guest", vmid=vmid)
+
+    def confirm(self, claims: Mapping[str, object]) -> list[str]:
+        """Return the jobs whose replica is intact; see `unchanged.claims`."""
+        self.log, self.channel.timeout = print, CONFIRM_TIMEOUT
+        self._send("confirm", source=self._source_node, claims=claims)
+        with self._talking():
+            return [*map(str, self._receive()[0]["intact"])]
 
     def announce_container(self) -> None:
         """Call first if the guest is a container."""
@@ -90,6 +107,7 @@ class RemoteTarget:
                 volid: decode_states(response["states"][volid]) for volid in offer.sizes
             }
             incomplete = [*map(str, response.get("incomplete", ()))]
+        self.states = states
         if incomplete:
             self.withdraw(incomplete)
         return states

@@ -142,7 +142,7 @@ def replicate(
     outcomes = {}
     with source.cut(state) as views:
         ours = {volid: view.changes() for volid, view in views.items()}
-        plans = {volid: None if compare else _choose_base(ours[volid], theirs[volid]) for volid in views}
+        plans = {volid: None if compare else choose_base(ours[volid], theirs[volid]) for volid in views}
         needed = {volid: plan[1] if plan else clusters.whole(sizes[volid]) for volid, plan in plans.items()}
         if sum(map(clusters.total, needed.values())) > COMPARE_BATCH:  # else the run is over soon anyway
             for volid, view in views.items():
@@ -168,7 +168,7 @@ def checksum(cluster: bytes) -> bytes:
     return bytes(CHECKSUM_SIZE) if cluster == ZEROS else hashlib.sha256(cluster).digest()[:CHECKSUM_SIZE]
 
 
-def _choose_base(ours: States, theirs: States) -> tuple[str, Ranges] | None:
+def choose_base(ours: States, theirs: States) -> tuple[str, Ranges] | None:
     """Return the common state from which the fewest clusters differ, and those clusters."""
     candidates = [(state, clusters.union(ours[state], theirs[state])) for state in ours if state in theirs]
     return min(candidates, key=lambda candidate: clusters.total(candidate[1]), default=None)

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
 
-from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import BusyError
@@ -15,22 +14,32 @@ from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.qemu.config.configuration import config_lock, read_config
 from quorate.guests.qemu.config.drives import DISKS, Drive, volumes
 from quorate.guests.qemu.disk_view.disk import Disk
-from quorate.guests.qemu.disk_view.locks import Purpose
+from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, socket_path
 from quorate.guests.qemu.disk_view.tpm_state import SECTOR
 from quorate.guests.qemu.disk_view.view import open_view
 from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.qmp.monitor import RefusedError
 from quorate.guests.qemu.run.runtime import running_pid
-from quorate.guests.qemu.write_tracking.bitmaps import QemuBitmaps, store_of, tracking
+from quorate.guests.qemu.write_tracking.bitmaps import QemuBitmaps, runtime_of, store_of, tracking
+from quorate.guests.qemu.write_tracking.direct_reads import direct_reads
 from quorate.guests.qemu.write_tracking.tracker import Tracker
-from quorate.guests.replication.bitmaps.sender import View
+from quorate.guests.replication.bitmaps.readers import (
+    IdleReader,
+    LiveReader,
+    MemoryReader,
+    Reader,
+    ReaderView,
+)
+from quorate.guests.replication.bitmaps.sender import View, choose_base
 from quorate.node.host import Host
 from quorate.storage.replicas import clusters
-from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges
+from quorate.storage.replicas.clusters import Ranges
 from quorate.storage.replicas.record import Entry, States
-from quorate.storage.replicas.store import Image
 
 CONFIG_LOCK_TIMEOUT: Final = 30.0
 """Seconds to wait for another task of the VM; less than a rollback waits for the run."""
+DIRECT_LIMIT: Final = 8 << 20
+"""Up to this many changed bytes are first read without a view, which costs QEMU three times as much."""
 REWRITING_LOCKS: Final = ("create", "rollback")
 """While a config has one of these, its disks are no state of the guest."""
 
@@ -54,6 +63,8 @@ class VmSource:
         self._store = store_of(host, vmid)
         self._sizes: dict[str, int] = {}
         self._states: dict[str, list[str]] = {}
+        self.target_states: Callable[[], Mapping[str, States]] | None = None
+        """Set it if the run sends only the changes since one of these, so that they can be read ahead."""
 
     def sizes(self) -> Mapping[str, int]:
         with self._tracking() as (tracker, _):
@@ -98,7 +109,8 @@ class VmSource:
         idle = [volid for volid in self._volids if volid not in keys]
         with ExitStack() as stack:
             disks: Mapping[str, Disk] = {}
-            if keys:
+            changes, content = self._read_directly(state, keys, pid) or (None, {})
+            if keys and changes is None:
                 opened = open_view(
                     self._host,
                     self._vmid,
@@ -110,33 +122,85 @@ class VmSource:
                 view = stack.enter_context(opened)
                 with self._frozen():
                     disks = view.cut()
-            with self._tracking() as (tracker, _):
-                # A disk that was replaced or unplugged since `begin` has lost the new bitmap.
-                if running_pid(self._host.settings, self._vmid) != pid or any(
-                    key != tpm.KEY and state not in tracker.states(volid) for volid, key in keys.items()
-                ):
-                    raise BusyError(f"VM {self._vmid} was started, stopped or changed during the run")
-                changes = {
-                    volid: tracker.changes(volid, lambda name: name != state) for volid in self._volids
-                }
+            if changes is None:
+                with self._tracking() as (tracker, _):
+                    self._check_unchanged(tracker, state, keys, pid)
+                    changes = self._changes(tracker, state)
             views: dict[str, View] = {}
             for volid, size in self._sizes.items():
-                reader: _Reader
+                reader: Reader
                 if volid in idle:
                     opening = self._store.volumes.open(volid, writable=False)
-                    reader = _IdleReader(partial(stack.enter_context, opening))
+                    reader = IdleReader(partial(stack.enter_context, opening))
+                elif volid in content:
+                    reader = MemoryReader(content[volid])
                 elif disks[keys[volid]].size >= size + SECTOR:
                     raise BusyError(f"volume '{volid}' was resized during the run")
                 elif keys[volid] == tpm.KEY:
-                    reader = _LiveReader(disks[tpm.KEY], partial(clusters.whole, size))
+                    reader = LiveReader(disks[tpm.KEY], partial(clusters.whole, size))
                 else:
-                    reader = _LiveReader(disks[keys[volid]], partial(self._data, volid, state))
-                views[volid] = _View(size, changes[volid], reader, self._progress)
+                    reader = LiveReader(disks[keys[volid]], partial(self._data, volid, state))
+                views[volid] = ReaderView(size, changes[volid], reader, self._progress)
             yield views
         if idle:
             with self._store.locked():
                 if changed := [volid for volid in idle if not self._store.equals(volid, state)]:
                     raise BusyError(f"volume '{changed[0]}' was used or changed during the run")
+
+    def _read_directly(
+        self, state: str, keys: Mapping[str, str], pid: int | None
+    ) -> tuple[dict[str, States], dict[str, dict[int, bytes]]] | None:
+        """Return the changes, and the clusters to send of the written volumes; None if that needs a view.
+
+        They are one moment if the new state's bitmaps, which precede the reads, are empty after a drain.
+        """
+        may_try = (
+            keys and tpm.KEY not in keys.values() and self._frozen is nullcontext and not self._is_paused
+        )
+        if not may_try or self.target_states is None:
+            return None
+        theirs, socket = self.target_states(), socket_path(self._host.settings, self._vmid)
+        with self._tracking() as (tracker, bitmaps):
+            self._check_unchanged(tracker, state, keys, pid)
+            assert bitmaps is not None
+
+            def is_quiet() -> bool:
+                return not any(bitmaps.dirty_bytes(volid, state) for volid in keys)
+
+            def least_dirty(volid: str) -> int:
+                common = theirs[volid].keys() & tracker.states(volid)
+                return min((bitmaps.dirty_bytes(volid, name) for name in common), default=DIRECT_LIMIT + 1)
+
+            is_resized = any(
+                bitmaps.drives[keys[volid]].size >= self._sizes[volid] + SECTOR for volid in keys
+            )
+            if socket.exists() or is_resized or not is_quiet() or sum(map(least_dirty, keys)) > DIRECT_LIMIT:
+                return None
+            with suppress(RefusedError, ViewError):  # such as for inactive disks, which a view activates
+                with direct_reads(bitmaps, socket) as reads:
+                    changes = self._changes(
+                        Tracker(self._store, runtime_of(self._host, self._vmid), reads), state
+                    )
+                    plans = {volid: choose_base(changes[volid], theirs[volid]) for volid in keys}
+                    needed = {volid: plan[1] for volid, plan in plans.items() if plan is not None}
+                    if len(needed) < len(keys) or sum(map(clusters.total, needed.values())) > DIRECT_LIMIT:
+                        return None
+                    content = {volid: reads.content(volid, ranges) for volid, ranges in needed.items()}
+                bitmaps.drain()
+                return (changes, content) if is_quiet() else None
+        return None
+
+    def _check_unchanged(
+        self, tracker: Tracker, state: str, keys: Mapping[str, str], pid: int | None
+    ) -> None:
+        """A disk that was replaced or unplugged since `begin` has lost the new bitmap."""
+        if running_pid(self._host.settings, self._vmid) != pid or any(
+            key != tpm.KEY and state not in tracker.states(volid) for volid, key in keys.items()
+        ):
+            raise BusyError(f"VM {self._vmid} was started, stopped or changed during the run")
+
+    def _changes(self, tracker: Tracker, state: str) -> dict[str, States]:
+        return {volid: tracker.changes(volid, lambda name: name != state) for volid in self._volids}
 
     def _tracking(self) -> AbstractContextManager[tuple[Tracker, QemuBitmaps | None]]:
         return tracking(self._host, self._vmid, self._store)
@@ -164,75 +228,3 @@ class VmSource:
             now = clusters.intersection(mapped, bitmaps.allocated(volid))
             bitmaps.drain()
             return clusters.union(now, bitmaps.read(volid, state))
-
-
-class _LiveReader:
-    """Reads a disk of a running VM."""
-
-    def __init__(self, disk: Disk, data: Callable[[], Ranges]) -> None:
-        self._disk, self.data = disk, data
-
-    def read(self, ranges: Ranges) -> Iterator[bytes]:
-        inside = self._clip(ranges)
-        for chunk in self._disk.read(inside, release=False):
-            for at in range(0, chunk.length, CLUSTER):
-                yield (
-                    ZEROS
-                    if chunk.data is None
-                    else bytes(chunk.data[at : at + CLUSTER]).ljust(CLUSTER, b"\0")
-                )
-        for _ in clusters.offsets(clusters.difference(ranges, clusters.whole(self._disk.size))):
-            yield ZEROS
-
-    def release(self, ranges: Ranges) -> None:
-        self._disk.keep_only(self._clip(clusters.difference(clusters.whole(self._disk.size), ranges)))
-
-    def _clip(self, ranges: Ranges) -> list[tuple[int, int]]:
-        size = self._disk.size
-        return [(start, min(end, size)) for start, end in ranges if start < size]
-
-
-class _IdleReader:
-    """Reads a volume that nothing writes to. It is opened only if it has changed."""
-
-    def __init__(self, open_image: Callable[[], Image]) -> None:
-        self._open = open_image
-        self._image: Image | None = None
-
-    def data(self) -> Ranges:
-        return self._opened().data()
-
-    def read(self, ranges: Ranges) -> Iterator[bytes]:
-        return self._opened().read(ranges)
-
-    def release(self, ranges: Ranges) -> None:
-        """Nothing is preserved for it."""
-
-    def _opened(self) -> Image:
-        if self._image is None:
-            self._image = self._open()
-        return self._image
-
-
-_Reader = _LiveReader | _IdleReader
-
-
-@dataclass(frozen=True, slots=True)
-class _View:
-    size: int
-    _changes: States
-    _reader: _Reader
-    _progress: Callable[[int], None]
-
-    def changes(self) -> States:
-        return self._changes
-
-    def data(self) -> Ranges:
-        return self._reader.data()
-
-    def read(self, ranges: Ranges) -> Iterator[bytes]:
-        yield from self._reader.read(ranges)
-        self._progress(clusters.total(ranges))
-
-    def release(self, ranges: Ranges) -> None:
-        self._reader.release(ranges)

@@ -26,6 +26,8 @@ from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
+from quorate.guests.replication.unchanged.claims import Claim
+from quorate.guests.replication.unchanged.target import intact_replicas
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import decode_ranges, encode_ranges
@@ -47,7 +49,7 @@ TAKEOVER_TIMEOUT: Final = 60.0
 
 
 def serve(host: Host, vmid: int) -> int:
-    """Receive runs until the source disconnects; return the exit status."""
+    """Receive runs until the source disconnects; return the exit status. ``vmid`` 0: it names the guests."""
     sink = os.dup(1)
     os.dup2(2, 1)  # whatever a storage driver prints must not corrupt the stream
     channel = Channel(0, sink, host.clock, SILENCE_TIMEOUT)
@@ -82,6 +84,14 @@ class _Session:
 
     def handle(self, fields: Mapping[str, Any], payload: bytes) -> None:
         match fields["request"]:
+            case "guest":
+                self.end_run()
+                self._vmid, self._kind = _natural(fields["vmid"]), "qemu"
+                self._container = self._store = None
+            case "confirm":
+                self._store = None
+                claims = {job: Claim.decode(claim) for job, claim in fields["claims"].items()}
+                self._respond({"intact": intact_replicas(self._host, str(fields["source"]), claims)})
             case "container":
                 from quorate.guests.replication.container import target  # a VM's run does not need it
 

@@ -1,7 +1,7 @@
 """The messages between the two halves of a run. Pure.
 
 After the target's greeting, a message is two little-endian u32 lengths, a JSON object and binary data.
-``write``, ``zero`` and ``ping`` have no response; an error ends the connection.
+``write``, ``zero``, ``ping`` and ``guest`` have no response; an error ends the connection.
 """
 
 from __future__ import annotations

@@ -72,6 +72,9 @@ class RawView:
     def release(self, ranges: Ranges) -> None:
         """It is kept whole, as the base of the next run."""
 
+    def quiet_mark(self) -> str | None:
+        return ext4.quiet_mark(self._file.read, self.size)
+
 
 class Cut(Protocol):
     """The steps for one volume, in this order. Only `take` runs while the container is frozen."""

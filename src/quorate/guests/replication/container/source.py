@@ -20,6 +20,7 @@ from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps.sender import View
 from quorate.guests.replication.container.cuts import Request, tracked
+from quorate.guests.replication.container.quiet import CLOCK_TICK, note_marks
 from quorate.node.host import Host
 from quorate.storage.replicas.record import Entry, job_of
 from quorate.storage.replicas.staging import Moment
@@ -79,10 +80,13 @@ class ContainerSource:
                 cuts[volid].take(moment)
             if mounted:
                 with self._frozen(mounted):
+                    tick_end = self._host.clock.monotonic() + CLOCK_TICK
                     for volid in mounted:
                         cuts[volid].take(moment)
+                    self._host.clock.sleep(max(0.0, tick_end - self._host.clock.monotonic()))
             run.note_freeze(0.0)  # the result for a stopped container
             views = {volid: cut.view(moment) for volid, cut in cuts.items()}
+            note_marks(self._host, run.vmid, state, {volid: views[volid].quiet_mark() for volid in mounted})
             with self._store.locked():
                 if changed := [volid for volid in idle if not self._store.equals(volid, state)]:
                     raise BusyError(f"volume '{changed[0]}' was used or changed during the run")

@@ -48,6 +48,11 @@ class Subvolume(NamedTuple):
     """The transaction that last changed a file. A snapshot starts with that of its source."""
     created: int
 
+    @property
+    def identity(self) -> str:
+        """Return what a snapshot has in common with its received copies."""
+        return (self.received_uuid if any(self.received_uuid) else self.uuid).hex()
+
 
 def is_btrfs(path: Path) -> bool:
     """Return whether the path is on btrfs. Raises OSError."""

@@ -25,7 +25,7 @@ from quorate.storage.names import (
     next_disk_name,
     parse_name,
 )
-from quorate.storage.transfer.flushing import flush_directory
+from quorate.storage.transfer.flushing import flush_directory, flush_tree
 from quorate.storage.volumes import SUBVOLUME_IMAGE as IMAGE
 
 
@@ -165,8 +165,7 @@ class BtrfsVolumes(DirectoryDriver):
         with _failing(f"unable to list the snapshots of volume '{self.volid(volume)}'"):
             for name in self.list_snapshots(volume):
                 subvolume = subvolumes.describe(self._subvolume(volume, name))
-                uuid = subvolume.received_uuid if any(subvolume.received_uuid) else subvolume.uuid
-                identities.append(SnapshotIdentity(name, uuid.hex(), subvolume.created))
+                identities.append(SnapshotIdentity(name, subvolume.identity, subvolume.created))
         return identities
 
     def is_modified(self, volume: VolumeName) -> bool:
@@ -176,6 +175,20 @@ class BtrfsVolumes(DirectoryDriver):
             return all(
                 subvolumes.describe(self._subvolume(volume, name)).changed != changed for name in names
             )
+
+    def unchanged_since(self, snapshots: Mapping[VolumeName, str]) -> dict[VolumeName, str]:
+        def unchanged() -> Iterator[tuple[VolumeName, str]]:
+            for volume, name in snapshots.items():
+                with suppress(OSError):  # the volume or its snapshot is missing
+                    snapshot = subvolumes.describe(self._subvolume(volume, name))
+                    if subvolumes.describe(self._subvolume(volume)).changed == snapshot.changed:
+                        yield volume, snapshot.identity
+
+        if next(unchanged(), None) is None:
+            return {}
+        with _failing(f"unable to flush storage '{self.name}'"):
+            flush_tree(self.files.place("images"))  # a change shows only once its transaction is committed
+        return dict(unchanged())
 
     def make_base(self, volume: VolumeName) -> VolumeName:
         if not in_subvolume(volume):

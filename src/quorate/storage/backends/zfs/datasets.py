@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Final, NamedTuple
 
@@ -98,6 +98,35 @@ def identify_snapshots(dataset: str, what: str) -> list[SnapshotIdentity]:
     options = ["-d", "1", "-t", "snapshot", "-s", "createtxg", "-o", "name,guid,creation"]
     rows = (line.split("\t") for line in _run(["list", "-Hp", *options, dataset], what, TIMEOUT).splitlines())
     return [SnapshotIdentity(name.partition("@")[2], guid, int(created)) for name, guid, created in rows]
+
+
+def unchanged_since(snapshots: Mapping[str, str], what: str) -> dict[str, str]:
+    """Return the GUID of the named snapshot for each dataset that still equals it."""
+    if not snapshots:
+        return {}
+    # A flushed write may be only in the intent log, which ``written`` does not count
+    pools = sorted({dataset.partition("/")[0] for dataset in snapshots})
+    run_tool(["zpool", "sync", *pools], what, timeout=CHANGE_TIMEOUT)
+    options = ["-d", "1", "-t", "filesystem,volume,snapshot", "-s", "createtxg", "-o", "name,guid,written"]
+    listing = run_tool(
+        ["zfs", "list", "-Hp", *options, *snapshots], what, accept=(0, 1)
+    )  # one may be missing
+    is_whole = all(line.endswith("dataset does not exist") for line in listing.stderr.splitlines())
+    return parse_unchanged(listing.stdout, snapshots) if is_whole else {}
+
+
+def parse_unchanged(text: str, snapshots: Mapping[str, str]) -> dict[str, str]:
+    """``written`` counts from the previous snapshot, so it must be 0 for the dataset and each later one."""
+    guids, clean = {}, set()
+    for path, guid, written in (row for line in text.splitlines() if len(row := line.split("\t")) == 3):
+        dataset, _, name = path.partition("@")
+        if name and name == snapshots.get(dataset):
+            guids[dataset] = guid
+        elif name and written != "0":
+            guids.pop(dataset, None)
+        elif not name and written == "0":
+            clean.add(dataset)
+    return {dataset: guid for dataset, guid in guids.items() if dataset in clean}
 
 
 def properties(dataset: str, names: str, what: str) -> dict[str, str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from quorate.storage.backends.zfs import datasets as zfs, increments as zfs_increments, streams as zfs_streams
@@ -91,6 +91,12 @@ class ZfsPoolDriver(ZfsVolumes):
 
     def is_modified(self, volume: VolumeName) -> bool:
         return zfs.properties(self._dataset(volume), "written", self._reading(volume))["written"] != "0"
+
+    def unchanged_since(self, snapshots: Mapping[VolumeName, str]) -> dict[VolumeName, str]:
+        datasets = {self._dataset(volume): volume for volume in snapshots}
+        wanted = {dataset: snapshots[volume] for dataset, volume in datasets.items()}
+        found = zfs.unchanged_since(wanted, f"unable to read storage '{self.name}'")
+        return {datasets[dataset]: guid for dataset, guid in found.items()}
 
     def revert(self, volume: VolumeName, name: str) -> None:
         what = f"unable to roll back to snapshot '{name}' of volume '{self.volid(volume)}'"

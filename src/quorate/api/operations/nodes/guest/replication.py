@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from quorate.api.dispatch.caller import Caller
@@ -17,9 +18,12 @@ from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.guest_records.identity import read_identity
 from quorate.config.replication import FILE, normalize_id, parse_jobs
+from quorate.guests.core.replicas.jobs import find_job
 from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.state import States
 from quorate.guests.replication.job_log import log_path
 from quorate.guests.replication.status import read_status
+from quorate.node.host import Host
 from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String
 
 DEFAULT_LINES: Final = 50
@@ -43,6 +47,7 @@ def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, o
                 "next_sync": status.next_sync,
                 "replica_time": replica.time if replica else None,
                 **{key: getattr(state, key) for key in _STATE},
+                "last_sync": state.current_at,
             }
             entries.append({key: value for key, value in entry.items() if value is not None})
     return entries
@@ -71,8 +76,18 @@ def _log(ctx: Context, node: str, id: str, start: int = 0, limit: int = DEFAULT_
         lines = [] if is_former_guests else path.read_text("utf-8", "replace").splitlines()
     except FileNotFoundError:
         lines = []
+    lines += _confirmation_line(host_of(ctx), job) if lines else []
     shown = lines[start : start + limit] if limit else lines[start:]
     return Page([{"n": number, "t": text} for number, text in enumerate(shown, start + 1)], len(lines))
+
+
+def _confirmation_line(host: Host, job_id: str) -> list[str]:
+    """Confirmations do not write the log, which keeps the last run."""
+    state = States(host.settings).of(job) if (job := find_job(host.cfs, job_id)) else None
+    if state is None or not state.last_sync < state.confirmed == state.last_try:
+        return []
+    stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(state.confirmed))
+    return [f"{stamp} {job_id}: no run needed: the guest is unchanged, and its replica is intact"]
 
 
 def _schedule_now(ctx: Context, node: str, id: str) -> str:  # noqa: A002
@@ -83,8 +98,10 @@ def _schedule_now(ctx: Context, node: str, id: str) -> str:  # noqa: A002
 
 
 _STATE: Final = {
-    "last_sync": Integer(description="Start of the last successful run; 0 if none.", unit="epoch"),
-    "last_try": Integer(description="Start of the last run; 0 if none.", unit="epoch"),
+    "last_sync": Integer(
+        description="Start of the last successful run or confirmation; 0 if none.", unit="epoch"
+    ),
+    "last_try": Integer(description="Start of the last run or confirmation; 0 if none.", unit="epoch"),
     "fail_count": Integer(description="Failed runs since the last successful one."),
     "error": String(description="Error of the last run.", optional=True),
     "duration": Number(description="Duration of the last run in seconds.", unit="seconds", optional=True),
