@@ -202,10 +202,12 @@ class GuestFacts:
                 text := self._properties.get(vmid, {}).get("startup")
             ):
                 try:
-                    order, _, down = parse_startup(text)
+                    order, up, down = parse_startup(text)
                 except StartupError:
                     continue
-                orders[sid] = StartupOrder(order, None if down is None else min(down, MAX_SECONDS))
+                orders[sid] = StartupOrder(
+                    order, down and min(down, MAX_SECONDS), up and min(up, MAX_SECONDS)
+                )
         return orders
 
     def names(self) -> dict[str, str]:

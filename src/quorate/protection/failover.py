@@ -13,6 +13,7 @@ from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.jobs import job_to, jobs_of
 from quorate.guests.core.replicas.records import read_replica, unrecorded_targets
 from quorate.guests.core.replicas.risk import REPORT_INTERVAL, read_risk
+from quorate.ha.engine.placement.start_order import start_times
 from quorate.ha.engine.what_if import GuestForecast
 from quorate.ha.failover_time import fence_wait
 from quorate.ha.status import is_fresh
@@ -24,7 +25,7 @@ from quorate.protection.snapshot import Snapshot
 from quorate.schema.calendar import parse_schedule
 
 START_SECONDS: Final = 6
-"""From the fence to the guest's start."""
+"""For one start. A node starts ``max_workers`` guests at a time."""
 POWER_FENCE_SECONDS: Final = 10
 """For Corosync to drop the node, and its BMC to confirm that it is off."""
 FULL_SHARE: Final = 0.99
@@ -37,7 +38,7 @@ class Failovers:
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self._nodes: dict[str, tuple[dict[str, GuestForecast], int]] = {}
+        self._nodes: dict[str, tuple[dict[str, GuestForecast], dict[str, int]]] = {}
 
     def answer(self, vmid: int) -> Answer:
         snapshot = self._snapshot
@@ -72,7 +73,7 @@ class Failovers:
                 elif view.manager is not None and view.manager.wants_maintenance(job.target):
                     reasons.append(f"its replica's node {job.target} is in maintenance")
             return answers.stays_down("; ".join(reasons))
-        answer = self._on_target(vmid, forecast, forecast.target, seconds)
+        answer = self._on_target(vmid, forecast, forecast.target, seconds[sid])
         return self._with_start_checks(answer, vmid, forecast.target, forecast.candidates)
 
     def _with_start_checks(self, answer: Answer, vmid: int, target: str, candidates: Sequence[str]) -> Answer:
@@ -129,13 +130,25 @@ class Failovers:
             doubts = [*doubts, "a volume of its replica was changed or removed since the last run"]
         return answers.restarts(target, seconds, replica, doubts)
 
-    def _node(self, node: str) -> tuple[dict[str, GuestForecast], int]:
-        """Return the fate of a node's guests by SID, and the seconds until they run again."""
+    def _node(self, node: str) -> tuple[dict[str, GuestForecast], dict[str, int]]:
+        """Return the fate of a node's guests by SID, and the seconds until each one runs again."""
         if node not in self._nodes:
             forecast = self._snapshot.forecast(node)
             has_switch = node in forecast.outage.powered_off and not self._snapshot.preview.fencing.problems
             wait = POWER_FENCE_SECONDS if has_switch else fence_wait(self._snapshot.cfs, node)
-            self._nodes[node] = {each.sid: each for each in forecast.guests}, round(wait + START_SECONDS)
+            preview = self._snapshot.preview
+            starts = start_times(
+                {
+                    each.sid: each.target
+                    for each in forecast.guests
+                    if each.target and each.outcome != "moved"
+                },
+                preview.guests.startup_order(all_nodes=True),
+                preview.view.config.settings.max_workers,
+                START_SECONDS,
+            )
+            seconds = {each.sid: round(wait + starts.get(each.sid, 0)) for each in forecast.guests}
+            self._nodes[node] = {each.sid: each for each in forecast.guests}, seconds
         return self._nodes[node]
 
     def _replica(self, vmid: int, node: str, target: str) -> ReplicaUse | None:

@@ -8,6 +8,7 @@ import pytest
 from quorate.config.availability.ha_state import AgentStatus, Service
 from quorate.ha.engine import effects
 from quorate.ha.engine.lrm import Lrm
+from quorate.ha.engine.placement.start_order import STALL_SECONDS, start_times
 from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import QuorumTrust
 from tests.support.ha_engine import Harness, failing
@@ -405,3 +406,38 @@ def test_master_whose_lock_was_lost_in_a_merge_writes_nothing_more():
     cluster.effects.clear()
     cluster.do("power node3 on", then=1)
     assert cluster.requested(effects.WriteManagerStatus, "node1") == []
+
+
+def recover_in_order(orders, guests=4, slow=lambda job: False):
+    cluster = Harness({f"vm:{vmid}": "node3" for vmid in range(101, 101 + guests)})
+    cluster.intercept = lambda node, daemon, effect: orders if effect == effects.ReadStartupOrder() else None
+    cluster.events.clear()
+    cluster.slow = slow
+    cluster.do("power node3 off", then=140)
+    return cluster
+
+
+def test_recovered_guests_wait_for_earlier_ones_on_all_nodes_and_for_their_up_delay():
+    orders = {"vm:104": effects.StartupOrder(1, up=30), "vm:103": effects.StartupOrder(2)}
+    cluster = recover_in_order(orders, slow=lambda job: job.state == "started" and job.sid == "vm:104")
+    assert [job.sid for _, job in cluster.held_jobs] == ["vm:104"]
+    assert [cluster.runs_on(f"vm:{vmid}") for vmid in (101, 102, 103)] == [None] * 3
+    cluster.slow = lambda job: False
+    cluster.finish_jobs()
+    cluster.do(then=60)
+    starts = {vmid: cluster.times("start", f"vm:{vmid}")[0] for vmid in range(101, 105)}
+    assert starts[104] + 30 <= starts[103] <= min(starts[101], starts[102])
+    assert {cluster.runs_on(f"vm:{vmid}") for vmid in starts} == {"node1", "node2"}
+
+
+def test_start_that_hangs_holds_up_later_guests_only_for_a_while():
+    cluster = recover_in_order({"vm:104": effects.StartupOrder(1)}, slow=lambda job: job.sid == "vm:104")
+    assert cluster.runs_on("vm:101") is None
+    cluster.do(then=STALL_SECONDS)
+    assert None not in [cluster.runs_on(f"vm:{vmid}") for vmid in (101, 102, 103)]
+
+
+def test_estimate_of_a_start_includes_the_guests_before_it():
+    orders = {"a": effects.StartupOrder(1, up=30), "b": effects.StartupOrder(1)}
+    targets = {"a": "n1", "b": "n2", "c": "n1", "d": "n1", "e": "n1", "f": "n2"}
+    assert start_times(targets, orders, 2, 6) == {"a": 6, "b": 6, "c": 42, "d": 42, "e": 48, "f": 42}

@@ -71,6 +71,8 @@ class Service:
     """Ours: the epoch time at which the wait in `reason` is expected to end."""
     unprotected: bool = False
     """Ours: the guest may be running although no LRM has confirmed that a watchdog covers it."""
+    recovered: bool = False
+    """Ours: it was recovered from a fenced node, and has not run since."""
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
@@ -80,7 +82,7 @@ class Service:
             state=self.state, node=self.node, uid=self.uid, target=self.target, timeout=self.timeout,
             cmd=self.cmd, failed_nodes=self.failed_nodes.copy(), maintenance_node=self.maintenance_node,
             running=self.running, reason=self.reason, until=self.until, unprotected=self.unprotected,
-            extra=self.extra.copy(),
+            recovered=self.recovered, extra=self.extra.copy(),
         )  # fmt: skip
 
 
@@ -337,6 +339,7 @@ def _parse_service(entry: Any) -> Service | None:
     service.reason = _text(raw.pop("reason", None))
     service.until = _number(raw.pop("until", None))
     service.unprotected = bool(_number(raw.pop("unprotected", None)))
+    service.recovered = bool(_number(raw.pop("recovered", None)))
     service.extra = raw
     return service
 
@@ -357,6 +360,8 @@ def _service_json(service: Service, reasons: bool) -> dict[str, Any]:
         entry["maintenance_node"] = service.maintenance_node
     if service.unprotected:
         entry["unprotected"] = 1
+    if service.recovered:
+        entry["recovered"] = 1
     if reasons and service.reason is not None:
         entry.update(_present(reason=service.reason, until=service.until))
     return entry

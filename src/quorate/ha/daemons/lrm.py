@@ -91,7 +91,7 @@ class LrmDaemon:
     def _handlers(self) -> Handlers:
         facts = GuestFacts(self._host)
         return {
-            effects.ReadStartupOrder: lambda _: facts.startup_order(),
+            effects.ReadStartupOrder: lambda _: facts.startup_order(all_nodes=True),
             effects.WriteAgentStatus: self._write_status,
             effects.StartJob: lambda effect: self._workers.start(effect.job),
             effects.CollectJobs: lambda _: self._workers.collect(),

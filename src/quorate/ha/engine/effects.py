@@ -106,11 +106,12 @@ class StartupOrder:
 
     order: int | None = None
     down: int | None = None
+    up: int | None = None
 
 
 @dataclass(frozen=True)
 class ReadStartupOrder(Effect[Mapping[str, StartupOrder]]):
-    """Read the ``startup`` option by SID: for an LRM, of its node's guests; for the master, of all."""
+    """Read the ``startup`` option of all guests, by SID."""
 
 
 @dataclass(frozen=True)

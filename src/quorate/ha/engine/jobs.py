@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
@@ -22,6 +21,7 @@ from quorate.ha.engine.effects import (
     Steps,
 )
 from quorate.ha.engine.placement.assignments import Assignments
+from quorate.ha.engine.placement.start_order import StartOrder, startup_rank as startup_rank
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.protection import covers_move
 from quorate.ha.engine.timing import EARLY
@@ -56,6 +56,7 @@ class Jobs:
         self._ordered_at: dict[str, float] = {}
         self._put_off: dict[str, tuple[float, float]] = {}
         """By UID: since when, and until when, a start waits for its storage."""
+        self._start_order = StartOrder()
 
     @property
     def busy(self) -> bool:
@@ -89,6 +90,15 @@ class Jobs:
                     self.waiting.pop(job.uid, None)
                     ready.append(job)
         return ready
+
+    def in_startup_order(self, jobs: list[Job], view: ClusterView, now: float) -> Steps[list[Job]]:
+        """Drop the starts of recovered guests that wait for others. Call it in every round."""
+        self._start_order.observe(view, now)
+        if not any(job.sid in self._start_order.pending for job in jobs):
+            return jobs
+        held = self._start_order.held(view, (yield from read_startup_order(self._policy)), now)
+        self.waiting |= {job.uid: held[job.sid] for job in jobs if job.sid in held and job.uid is not None}
+        return [job for job in jobs if job.sid not in held]
 
     def fail(self, job: Job, message: str, exit_code: ExitCode = ExitCode.FAILED) -> None:
         """Give a job a result without running it."""
@@ -231,12 +241,6 @@ def read_startup_order(policy: Policy) -> Steps[Mapping[str, StartupOrder]]:
     except EffectError as err:
         yield from Report(f"cannot read the startup order of the guests: {err}", level="warning")
         return {}
-
-
-def startup_rank(orders: Mapping[str, StartupOrder], sid: str) -> float:
-    """Return a guest's place in the startup order. Guests without one start last and stop first."""
-    order = orders[sid].order if sid in orders else None
-    return math.inf if order is None else order
 
 
 def _is_outdated(job: Job, resource: Resource | None) -> bool:

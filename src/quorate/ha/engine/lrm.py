@@ -73,7 +73,8 @@ class Lrm:
         if agent.state == "maintenance" and agent.view.manager is None and not policy.survive_failed_reads:
             return _EXIT
         if self._shutdown is None:
-            yield from self._start(self._orders(now, regular), now)
+            jobs = yield from agent.jobs.in_startup_order(self._orders(now, regular), agent.view, now)
+            yield from self._start(jobs, now)
         elif policy.confirm_protection:
             if (yield from self._wind_down(self._shutdown, now, regular)):
                 return _EXIT

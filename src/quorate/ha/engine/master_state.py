@@ -141,6 +141,7 @@ class MasterState:
             service.cmd = None
         service.state, service.node, service.uid = state, node or service.node, self.new_uid()
         service.target, service.timeout, service.running, service.extra = target, timeout, False, {}
+        service.recovered = False
         self._clear(sid)
         if cause is not None:
             self.causes[sid] = cause

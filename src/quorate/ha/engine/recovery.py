@@ -181,6 +181,7 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
         yield from Report(message, ("unlock", sid, removed))
     master.chooser.forget(sid)
     yield from master.resume(sid, node=target, cause=f"recovered from fenced node '{source}'")
+    service.recovered = master.policy.startup_order and service.state == "started"
 
 
 def _is_round_full(master: MasterState) -> Steps[bool]:

@@ -198,7 +198,7 @@ def _started(master: MasterState, sid: str, service: Service) -> Steps[None]:
         yield from _begin_queued_move(master, sid, service)
     elif result is None or result.exit_code == ExitCode.SUCCESS:
         if result is not None:
-            service.failed_nodes, service.running = [], True
+            service.failed_nodes, service.running, service.recovered = [], True, False
             master.causes.pop(sid, None)
             if master.regular:  # a new order makes the LRM check the guest again
                 service.uid = master.new_uid()
