@@ -14,6 +14,7 @@ from quorate.cfs.client import Guest
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.config.backup.jobs import Job
 from quorate.guests.core.config.store import TOOLS
+from quorate.guests.replication.sessions import Sessions
 from quorate.guests.workflows.registry import load_guest
 from quorate.ha import editing as ha_editing
 from quorate.ha.store import HaStore
@@ -28,10 +29,10 @@ BACKUP_SCHEDULE: Final = "02:30"
 BACKUP_LOCK: Final = "protect-backup-jobs"
 
 
-def replicate(host: Host, vmid: int, job_id: str, max_loss: int) -> None:
+def replicate(host: Host, vmid: int, job_id: str, max_loss: int, sessions: Sessions | None = None) -> None:
     """Run `measure_job` on the guest's node."""
     if (node := _guest(host, vmid).node) == host.node:
-        measure_job(host, job_id, max_loss)
+        measure_job(host, job_id, max_loss, sessions)
     else:
         _stream(_over_ssh(host, node, ["ha-manager", "trial-run", job_id, str(max_loss)]))
 

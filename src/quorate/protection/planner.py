@@ -24,6 +24,7 @@ from quorate.guests.core.replicas.plan import after_move
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.volumes import replicated_volumes
 from quorate.guests.replication.editing import create_job, update_job
+from quorate.guests.replication.sessions import Sessions
 from quorate.ha import editing as ha_editing
 from quorate.ha.engine.placement.rules import as_positive
 from quorate.ha.store import HaStore
@@ -51,6 +52,8 @@ class Step(NamedTuple):
     vmid: int
     text: str
     run: Callable[[], object]
+    is_early: bool = False
+    """It precedes the other guests' steps, because it starts work in the background."""
 
 
 @dataclass(slots=True)
@@ -58,13 +61,15 @@ class Plan:
     blockers: list[str] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    sessions: Sessions | None = None
+    """The connections that the steps share; close them afterwards."""
 
 
 def make_plan(host: Host, request: Request) -> Plan:
     """Return only the steps that are still missing, so that a repetition resumes. Raises QuorateError."""
     host.cfs.require_quorate()
     wait_until(lambda: _are_storages_active(Snapshot(host), request), STATUS_SECONDS, 1.0, host.clock)
-    snapshot, plan = Snapshot(host), Plan()
+    snapshot, plan = Snapshot(host), Plan(sessions=Sessions(host))
     targets, manager = Targets(snapshot, request.vmids), snapshot.preview.view.manager
     if manager is not None and manager.disarm is not None:
         plan.blockers.append("HA is disarmed: see 'ha-manager crm-command arm-ha'")
@@ -79,7 +84,7 @@ def make_plan(host: Host, request: Request) -> Plan:
             planner.block("it is moving to another node: try again")
     if snapshot.facts and not any(facts.can_notify for facts in snapshot.facts.values()):
         plan.notes.append("no notification target works, so a failure would reach nobody: see 'pvecm health'")
-    return Plan([*dict.fromkeys(plan.blockers)], plan.steps, [*dict.fromkeys(plan.notes)])
+    return Plan([*dict.fromkeys(plan.blockers)], plan.steps, [*dict.fromkeys(plan.notes)], plan.sessions)
 
 
 def _are_storages_active(snapshot: Snapshot, request: Request) -> bool:
@@ -214,6 +219,7 @@ class _GuestPlanner:
                     node,
                     {"comment": COMMENT},
                 )
+                self._plan.steps[-1] = self._plan.steps[-1]._replace(is_early=True)
             elif job.remove_job:
                 self.block(f"job {job_id} is being removed: try again when it is gone")
             elif job.disable:
@@ -229,7 +235,13 @@ class _GuestPlanner:
                 or not read_replica(host.cfs, job)
             ):
                 self._step(
-                    f"replicate to {node}, and measure a run", actions.replicate, host, vmid, job_id, limit
+                    f"replicate to {node}, and measure a run",
+                    actions.replicate,
+                    host,
+                    vmid,
+                    job_id,
+                    limit,
+                    self._plan.sessions,
                 )
             if not is_kept:
                 self._step(

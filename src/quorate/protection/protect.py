@@ -19,14 +19,16 @@ SETTLE_SECONDS: Final = 90.0
 def protect(host: Host, request: Request, plan: Plan) -> None:
     """A failed step skips the rest for that guest only. Raises QuorateError."""
     failed = set()
-    for step in plan.steps:
+    for number, step in enumerate(sorted(plan.steps, key=lambda step: not step.is_early), 1):
         if step.vmid not in failed:
-            host.out.line(step.text)
+            host.out.line(f"[{number}/{len(plan.steps)}] " * (len(request.vmids) > 1) + step.text)
             try:
                 step.run()
             except (QuorateError, OSError) as err:
                 host.out.error(f"ERROR: {err}")
                 failed.add(step.vmid)
+    if plan.sessions is not None:
+        plan.sessions.close()
     host.out.line("checking the result" if plan.steps else "nothing to change")
     results: dict[int, Assessment] = {}
 
