@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.errors import raising
@@ -47,6 +48,15 @@ def manager_status(resources: int, nodes: Iterable[str]) -> Use:
         for sids in (["vm:100000"], ["vm:100000", "vm:100001"])
     )
     return Use(f"the state of {resources:,} HA resources", resources * (two - one), MAX_FILE_SIZE)
+
+
+def file_count(root: Path) -> int:
+    """Return the number of files and directories in /etc/pve; 0 if it is not mounted."""
+    with suppress(OSError):
+        if os.path.ismount(root):
+            space = os.statvfs(root)
+            return space.f_files - space.f_ffree
+    return 0
 
 
 def all_uses(cfs: Cfs) -> Iterator[Use]:

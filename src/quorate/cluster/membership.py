@@ -17,6 +17,7 @@ from quorate.base.undo import UndoList, taken_back
 from quorate.base.waiting import wait_until
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError, Members
+from quorate.cfs.limits import file_count
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_guard, ha_nodes
 from quorate.cluster.joining.node_entry import namesake_text
@@ -26,6 +27,7 @@ from quorate.cluster.quorum import require_quorum
 from quorate.cluster.quorum_device import qdevice_update
 from quorate.cluster.remote import Remote
 from quorate.cluster.votes import Plan, Votes, count, plan_addition, plan_removal
+from quorate.config.availability.timing_budget import planned_stall, warning_for
 from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes
 from quorate.corosync.conf_edit import NewNode, add_node, find_node, remove_node
@@ -94,6 +96,8 @@ def add(host: Host, new: NewNode) -> Admission:
             if not after.enough:
                 ha_guard.disarm_until_quorate(host)
             found += [findings.warning("VOTES", text) for text in plan.warnings]
+        if slow := warning_for(planned_stall(addition.conf, file_count(host.cfs.root))):
+            found.append(findings.warning("TIMING", slow))
         authkey = host.settings.corosync_authkey.read_bytes()
         nodefiles.make_directories(host, new.name)
         try:

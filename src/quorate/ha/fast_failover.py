@@ -17,7 +17,7 @@ from quorate.ha.engine.timing import fast_fence_wait
 from quorate.ha.engine.view import FastView
 from quorate.ha.failover_time import fence_wait, node_timers, why_not_fast
 from quorate.ha.fencing.votes import why_no_failover
-from quorate.ha.stall_time import read_stall_time
+from quorate.ha.stall_time import exchange_seconds, read_stall_time
 from quorate.ha.store import HaError
 from quorate.ha.watchdog.protocol import MIN_DEVICE_TIMEOUT
 from quorate.node.host import Host
@@ -61,7 +61,9 @@ def plan(host: Host, write_margin: int) -> Plan:
     """Raises ClusterError or CfsError."""
     conf, blocker = conffile.read(host), why_no_failover(host)
     stall = None if blocker else read_stall_time(timeouts(with_timeouts(conf, fast=True))["sync_timeout"])
-    timeout, blocker = plan_timeout(FastView(stall=stall, blocker=blocker))
+    timeout, blocker = plan_timeout(
+        FastView(stall=stall and stall + exchange_seconds(host.cfs), blocker=blocker)
+    )
     warnings = []
     if any(len(node_links(node)) < 2 for node in conf.nodes.values()):
         warnings.append(

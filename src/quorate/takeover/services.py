@@ -13,11 +13,14 @@ from quorate.acme.domains import domains_of
 from quorate.acme.files import AcmeError
 from quorate.acme.plugins import DNS, plugins_in
 from quorate.backup.options import merge
+from quorate.cfs.limits import file_count
 from quorate.config import node as node_config, storage
+from quorate.config.availability.timing_budget import stall_of_text, warning_for
 from quorate.config.backup import cron as backup_cron, jobs as backup_jobs
 from quorate.config.backup.options import DEFAULTS_FILE, parse_defaults
 from quorate.config.fw.firewall import parse_firewall
 from quorate.config.fw.model import CLUSTER_FILE, Level, host_file
+from quorate.config.lines import encode
 from quorate.config.sections import Section, SectionFile
 from quorate.node.net.interfaces import kind_of, parse_interfaces
 from quorate.schema import parse_boolean
@@ -30,7 +33,7 @@ MAX_FIREWALL_FAULTS: Final = 5
 
 def check_services(subject: Subject) -> Iterator[Finding]:
     """Yield the findings that concern this node. Raises OSError."""
-    for check in (_storages, _backups, _network, _logins, _integrations):
+    for check in (_storages, _backups, _network, _logins, _integrations, _timing):
         yield from check(subject)
 
 
@@ -136,6 +139,12 @@ def _integrations(subject: Subject) -> Iterator[Finding]:
         if plugin.id in used and plugin.type == DNS:
             hook = plugin.values.get("api", "")
             yield warning("ACME certificate", f"renewing it needs the hook '{hook}' of the package 'acme.sh'")
+
+
+def _timing(subject: Subject) -> Iterator[Finding]:
+    files = file_count(subject.settings.mountpoint)
+    if slow := warning_for(stall_of_text(encode(subject.read("corosync.conf")), files)):
+        yield warning("Corosync", slow)
 
 
 def _is_enabled(section: Section) -> bool:

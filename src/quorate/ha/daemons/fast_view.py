@@ -11,7 +11,7 @@ from quorate.cfs.ha_timers import current_timers, read_pause, read_settings
 from quorate.config.availability.ha_timers import PAUSED
 from quorate.ha.engine.view import FastView
 from quorate.ha.fencing.votes import why_no_failover
-from quorate.ha.stall_time import read_stall_time
+from quorate.ha.stall_time import exchange_seconds, read_stall_time
 from quorate.ha.watchdog.state import read_status
 from quorate.node.host import Host
 
@@ -43,7 +43,7 @@ class FastViewReader:
             self._report, self._stall_due = report, 0.0
         now = time.monotonic()
         if now >= self._stall_due and (stall := read_stall_time()) is not None:
-            self._stall, self._stall_due = stall, now + STALL_REFRESH_SECONDS
+            self._stall, self._stall_due = stall + exchange_seconds(self._cfs), now + STALL_REFRESH_SECONDS
 
     def _blocker(self, nodes: Collection[str]) -> str | None:
         status = read_status(self._host.settings)

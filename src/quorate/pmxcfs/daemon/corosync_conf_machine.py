@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.cfs.conf_report import Report
+from quorate.config.availability.timing_budget import stall_of_text, warning_for
 from quorate.corosync.conf import config_version
 from quorate.corosync.conf_changes import (
     NOT_LISTED,
@@ -60,7 +61,10 @@ OTHERS_SECONDS: Final = 10.0
 LOAD_SECONDS: Final = 5.0
 """Corosync reloads within a second; if it still runs the old version after this, it needs a restart."""
 HOLD_SECONDS: Final = 4.0
-"""All members must stay online this long: a lost link is detected only after several token timeouts."""
+"""All members must stay online this long: a lost link is detected only after several token timeouts.
+
+This and the timers that wait for a membership grow with the token timeout, see `Machine._with_stall`.
+"""
 LOST_SECONDS: Final = 15.0
 """How long a member or the quorum may be missing during a trial."""
 CONFIRM_SECONDS: Final = 60.0
@@ -113,6 +117,8 @@ class Machine:
         self._rewritten = False
         """The host's file changed but its version did not: only a reload proves that it is in use."""
         self._actions: list[Action] = []
+        self._stall = 0.0
+        """Seconds that Corosync needs for a new membership, with the slower of old and new settings."""
 
     @property
     def busy(self) -> bool:
@@ -160,6 +166,8 @@ class Machine:
 
     def _begin(self, seen: Seen, text: bytes) -> None:
         self._refuses = self._reason = ""
+        texts = (text, self.saved.confirmed or seen.host or b"")
+        self._stall = max(stall_of_text(each).membership_ms for each in texts) / 1000
         self._before = seen.host
         self._leads = seen.leads
         self._fine_since = self._missing_since = self._silent_since = None
@@ -176,6 +184,8 @@ class Machine:
             self._refuse(seen, seen.refusal)
             return
         base = self.saved.confirmed or seen.host
+        if seen.host != text and (slow := warning_for(stall_of_text(text))):
+            self._log(f"version {config_version(text)} of corosync.conf: {slow}")
         self._only_members = bool(base) and effect(base or b"", text) is Effect.MEMBERS
         if (
             not base
@@ -311,7 +321,7 @@ class Machine:
             pass
         elif self._fine_since is None:
             self._fine_since = seen.now
-        elif seen.now - self._fine_since >= HOLD_SECONDS:
+        elif seen.now - self._fine_since >= self._with_stall(HOLD_SECONDS):
             self._confirm(seen, text)
             return
         if not missing:
@@ -322,10 +332,12 @@ class Machine:
             if failure := self._watch_restarts(seen, self._missing_since):
                 self._undo(seen, text, f"{missing} {failure}")
                 return
-        elif seen.now - self._missing_since >= LOST_SECONDS:
+        elif seen.now - self._missing_since >= self._with_stall(LOST_SECONDS):
             self._undo(seen, text, f"{missing} since it is loaded")
             return
-        if seen.now - self._since >= (RESTART_SECONDS if self._wants_restart else CONFIRM_SECONDS):
+        if seen.now - self._since >= self._with_stall(
+            RESTART_SECONDS if self._wants_restart else CONFIRM_SECONDS, 3
+        ):
             self._undo(seen, text, missing or "not all nodes use it")
 
     def _watch_restarts(self, seen: Seen, since: float) -> str:
@@ -371,7 +383,7 @@ class Machine:
             self._leads = True
             return
         old = self.saved.confirmed
-        waited = seen.now - self._since >= BACK_SECONDS
+        waited = seen.now - self._since >= self._with_stall(BACK_SECONDS)
         cut_off = waited and not seen.quorate and not self.saved.lowered
         if not self._restarted and (seen.reload_failed or cut_off):
             self._restart("has not gone back to its old configuration")
@@ -387,6 +399,9 @@ class Machine:
             self._actions.append(Publish(with_version(old, config_version(text) + 1), self._target))
 
     # Queries
+
+    def _with_stall(self, seconds: float, memberships: int = 1) -> float:
+        return max(seconds, memberships * self._stall)
 
     def _uses(self, seen: Seen, text: bytes) -> bool:
         """Whether Corosync works with the host's text."""

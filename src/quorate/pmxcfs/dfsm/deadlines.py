@@ -111,6 +111,10 @@ class Deadlines:
         self._round_at = now
         self._acted = False
 
+    def own_state_arrived(self, now: float) -> None:
+        """The others' states are as large and share the ring, so their time starts now."""
+        self._round_at = now
+
     def progress(self, now: float) -> None:
         """The leader sends updates."""
         self._progress_at = now
