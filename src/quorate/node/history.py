@@ -6,10 +6,11 @@ import math
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.clock import EARLIEST
 from quorate.base.errors import QuorateError, raising
 from quorate.base.settings import Settings
 from quorate.rrd import librrd
-from quorate.rrd.layout import GUEST, NODE, STORAGE, Kind
+from quorate.rrd.layout import GUEST, NODE, STEP, STORAGE, Kind
 from quorate.rrd.librrd import LibrrdError, Rows
 from quorate.rrd.rrdcached import Rrdcached, RrdcachedError
 
@@ -77,10 +78,24 @@ def written(settings: Settings, subject: Subject) -> Path:
     """Flush cached updates to the subject's RRD file and return its path. Raises HistoryError."""
     path = subject.path(settings)
     if not path.exists():
+        if subject.kind is GUEST:
+            return _empty_history(settings)
         raise HistoryError(
             f"there is no usage history of {subject.shown} yet: no file '{path}'; is pvestatd running?"
         )
     _flush(settings.rrdcached_socket, path)
+    return path
+
+
+def _empty_history(settings: Settings) -> Path:
+    """A guest that has never run has no file."""
+    path = settings.graph_dir / "empty.rrd"
+    with raising(HistoryError, LibrrdError, OSError):
+        if not path.exists():
+            path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+            librrd.create(
+                str(path), STEP, EARLIEST, GUEST.creation_arguments()
+            )  # it renames a temporary file
     return path
 
 

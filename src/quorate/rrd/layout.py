@@ -139,6 +139,12 @@ def plan(key: bytes, value: bytes) -> Update:
     return Update(kind, tuple(part.decode("ascii") for part in parts), text.decode("ascii"))
 
 
+def is_stopped(value: bytes) -> bool:
+    """Return whether a guest's value says so."""
+    column = GUEST.live.index("status")
+    return value.split(b":", column + 1)[column : column + 1] == [b"stopped"]
+
+
 def local_midnight(now: float) -> int:
     """The last local midnight: when a new file begins."""
     day = time.localtime(now)

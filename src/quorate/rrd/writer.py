@@ -7,6 +7,7 @@ lost, as nobody waits for it.
 from __future__ import annotations
 
 import logging
+import os
 import threading
 import time
 from collections import deque
@@ -38,6 +39,11 @@ LATE_SECONDS: Final = 600
 SETTLED_SECONDS: Final = 3600.0
 """A clock that went on for so long without a jump is right. At boot it may be years off until it is set."""
 JUMP_SECONDS: Final = 30.0
+RESERVE: Final = 4 << 30
+"""Bytes that the guests' files leave free: their file system usually holds the cluster's database too."""
+RESERVE_DIVISOR: Final = 10
+"""A small file system keeps this fraction of its size instead."""
+SPACE_LOG_PERIOD: Final = 3600.0
 BASE_MODE: Final = 0o755
 DIRECTORY_MODE: Final = 0o750
 FILE_MODE: Final = 0o644
@@ -80,6 +86,7 @@ class RrdWriter:
         """Files known not to be ahead of the clock since then."""
         self._logged_at = -LOG_PERIOD
         self._unlogged = 0
+        self._warn_of_space_at = float("-inf")
 
     def submit(self, key: bytes, value: bytes) -> None:
         """Write ``value`` for ``key`` (without ``rrd/``) some time soon."""
@@ -146,6 +153,8 @@ class RrdWriter:
             text = second + colon + values
             # librrd does not flush a new file, so a power cut can leave it empty
             if not path.exists() or (update.file not in self._seconds and not path.stat().st_size):
+                if not self._needs_file(update, value):
+                    return
                 self._create(update, path, begin=min(now, max(int(second), now - LATE_SECONDS)) - 1)
             elif settled and update.file not in self._looked_at:
                 self._looked_at.add(update.file)
@@ -163,6 +172,25 @@ class RrdWriter:
             self._report("%s", error)
         except OSError as error:
             self._report("RRD create error: %s", error)
+
+    def _needs_file(self, update: rrd.Update, value: bytes) -> bool:
+        """A guest gets its file when it first runs, unless that would take the database's space."""
+        if update.kind is not rrd.GUEST:
+            return True
+        if rrd.is_stopped(value):
+            return False
+        space = os.statvfs(self._directory)
+        reserve = min(RESERVE, space.f_blocks * space.f_frsize // RESERVE_DIVISOR)
+        if space.f_bavail * space.f_frsize >= reserve:
+            return True
+        if self._mono() >= self._warn_of_space_at:
+            self._warn_of_space_at = self._mono() + SPACE_LOG_PERIOD
+            self._log.warning(
+                "less than %d MiB are free in %s: further guests get no graphs",
+                reserve >> 20,
+                self._directory,
+            )
+        return False
 
     def _settled(self) -> bool:
         mono = self._mono()

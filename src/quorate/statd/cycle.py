@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from quorate.access.keys import is_quorate
@@ -36,6 +36,7 @@ from quorate.statd.lost_quorum import LostQuorum
 from quorate.statd.qdevice_alert import QdeviceAlert
 from quorate.statd.storage_alerts import StorageAlerts
 from quorate.statd.strays import Strays
+from quorate.statd.usage_sender import Channel, UsageSender
 from quorate.storage.attempts import SANDBOX_MOUNTS, Attempt, fingerprint, read_attempt
 from quorate.storage.backends.files.unmounting import abandoned
 from quorate.storage.identity.monitoring import verified
@@ -57,12 +58,10 @@ FAILURES: Final = (OSError, CfsError, TaskStoreError, ValueError)
 """What a step may raise; a text of the file system that is no JSON is a ValueError."""
 
 
-class Status(Files, Protocol):
+class Status(Files, Channel, Protocol):
     """What is needed of the file system; ``quorate.cfs.client.Cfs`` does it."""
 
     def status_set(self, key: str, value: bytes) -> None: ...
-    def status_set_many(self, values: Sequence[tuple[str, bytes]]) -> None: ...
-    def status_get(self, key: str, node: str = "") -> bytes | None: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +94,7 @@ class Cycle:
         self._status = status
         self._readers = readers
         self._guests = Guests(node, status, readers.guests, readers.processors)
+        self._usage = UsageSender(node, status)
         self._version = json.dumps(dict(version)).encode() + b"\0"
         self._tasks = TaskStore(settings)
         self._lost_quorum = LostQuorum(settings)
@@ -163,9 +163,9 @@ class Cycle:
 
     def _tell_guests(self, now: int, monotonic: float) -> None:
         old = not self._has_files("pve-vm-9.0")
-        prefix = "rrd/pve2.3-vm" if old else "rrd/pve-vm-9.0"
+        prefix = "pve2.3-vm" if old else "pve-vm-9.0"
         values = self._guests.values(now, monotonic, old=old)
-        self._status.status_set_many([(f"{prefix}/{vmid}", value) for vmid, value in values])
+        self._usage.send([(f"{prefix}/{vmid}", value) for vmid, value in values], monotonic)
 
     def _tell_running(self) -> None:
         """Only changes: VMs tell it themselves when they start and end."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorate.cfs.client import CfsError, Guest
+from quorate.cfs.client import CfsError, Guest, Member, Members
 from quorate.ipc.shared import Changes
 
 
@@ -30,6 +30,13 @@ class Told:
 
     def status_get(self, key: str, node: str = "") -> bytes | None:
         return self.values.get(key)
+
+    def status_of_all(self, key: str) -> dict[str, bytes]:
+        return {}
+
+    def members(self) -> Members:
+        """The other node's version is unknown, so it gets no batches."""
+        return Members("n1", 1, {"n1": Member(1, True), "n2": Member(2, True)})
 
     def changes(self) -> Changes:
         if self.error is not None:

@@ -23,11 +23,13 @@ from quorate.pmxcfs.status.kvstore import NODE_IP, RRD, KeyValues, RrdTexts, Upd
 from quorate.pmxcfs.status.logentry import EntryError
 from quorate.pmxcfs.status.logring import Ring
 from quorate.pmxcfs.tree.vmlist import GuestRegistry
+from quorate.rrd import batch
 
 GROUP = wire.KVSTORE_GROUP
 PROTOCOL_VERSION = wire.KVSTORE_PROTOCOL
 
 _U32 = 0xFFFFFFFF
+_BATCH = batch.KEY.encode()
 
 
 class MessageType(enum.IntEnum):
@@ -117,6 +119,9 @@ class Status:
             self._set_ip(self.nodename, self._own_ip)
         elif key.startswith(RRD):
             if not self._store_rrd(key, value):
+                return -errno.ENOMEM, None
+        elif key == _BATCH:
+            if not self._store_batch(value):
                 return -errno.ENOMEM, None
         elif not self._own.store(key, value):
             return -errno.ENOMEM, None
@@ -343,6 +348,8 @@ class Status:
             return ""
         if key.startswith(RRD):
             stored = self._store_rrd(key, value)
+        elif key == _BATCH:
+            stored = self._store_batch(value)
         else:
             table = self._peers.get(sender.nodeid)
             if table is None:
@@ -370,6 +377,14 @@ class Status:
             return False
         self._rrd_stored(key, value)
         return True
+
+    def _store_batch(self, value: bytes) -> bool:
+        """Store each line as its own UPDATE would be; return whether all were stored."""
+        refused = 0
+        for key, text in batch.unpack(value):
+            is_valid = len(RRD + key) <= kvstore.MAX_KEY and not kvstore.refusal(RRD + key, text)
+            refused += not (is_valid and self._store_rrd(RRD + key, text))
+        return not refused
 
     def _set_ip(self, name: str, ip: bytes) -> None:
         if self._ips.get(name) != ip:
