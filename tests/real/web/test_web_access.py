@@ -201,7 +201,7 @@ def test_a_group_gets_a_permission_and_loses_it(host: ApiHost, root: Session, vi
     page = visitor.page
     _do(host, root, "POST", "/access/groups", groupid="guests")
     node = {"id": f"node/{host.node}", "type": "node", "node": host.node, "status": "online"}
-    visitor.answer("/cluster/resources", [node])  # there is no cluster file system to ask
+    visitor.answer("/cluster/resources*", [node])  # there is no cluster file system to ask
     visitor.open("datacenter/permissions")
     page.get_by_role("button", name="Add permission").click()
     dialog = page.get_by_role("dialog", name="Add permission")

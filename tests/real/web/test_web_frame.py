@@ -41,7 +41,7 @@ RESOURCES = [
 @pytest.fixture
 def page(visitor):
     a_cluster(visitor)
-    visitor.answer("/cluster/resources", RESOURCES)
+    visitor.answer("/cluster/resources*", RESOURCES)
     visitor.answer("/cluster/tasks", [])
     return visitor.page
 
@@ -105,7 +105,7 @@ def test_summary_counts_templates_separately_and_fits_every_screen(visitor, page
 
 @pytest.mark.long
 def test_tree_with_10000_guests_renders_few_rows_and_reaches_all(visitor, page):
-    visitor.answer("/cluster/resources", [vm(vmid, f"guest-{vmid}") for vmid in range(100, 10_100)])
+    visitor.answer("/cluster/resources*", [vm(vmid, f"guest-{vmid}") for vmid in range(100, 10_100)])
     visitor.open("datacenter/roles")
     rows = page.get_by_role("treeitem")
     expect(rows.nth(1)).to_have_attribute("aria-expanded", "false")

@@ -59,7 +59,7 @@ def visitor(visitor, host):
         | ({"hastate": "started"} if vmid < 104 else {})
         for vmid, (name, node) in GUESTS.items()
     ]
-    visitor.answer("/cluster/resources", guests)
+    visitor.answer("/cluster/resources*", guests)
     visitor.answer("/cluster/tasks", [])
     return visitor
 

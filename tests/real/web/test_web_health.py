@@ -40,7 +40,7 @@ def report(visitor, status, findings=(), partial=0):
 @pytest.fixture
 def page(visitor):
     a_cluster(visitor)
-    visitor.answer("/cluster/resources", RESOURCES)
+    visitor.answer("/cluster/resources*", RESOURCES)
     visitor.answer("/cluster/tasks", [])
     return visitor.page
 

@@ -98,7 +98,7 @@ def test_the_tree_is_walked_by_arrows_and_a_node_is_opened(visitor: Visitor) -> 
         {"id": f"qemu/{vmid}", "type": "qemu", "vmid": vmid, "node": "n2", "name": f"guest-{vmid}"}
         for vmid in (100, 101)
     ]
-    visitor.answer("/cluster/resources", guests)
+    visitor.answer("/cluster/resources*", guests)
     visitor.open("datacenter/summary")
     tree = page.get_by_role("tree")
     items = {

@@ -206,7 +206,7 @@ def test_an_auditor_gets_no_buttons_that_fail(host: ApiHost, visitor: Visitor) -
 def test_guests_of_a_removed_node_are_found_and_can_be_taken_over(visitor: Visitor) -> None:
     a_cluster(visitor)
     guest = {"id": "qemu/100", "type": "qemu", "vmid": 100, "node": "n9", "name": "left", "status": "unknown"}
-    visitor.answer("/cluster/resources", [guest])
+    visitor.answer("/cluster/resources*", [guest])
     visitor.open("datacenter/summary")
     page = visitor.page
     expect(page.get_by_role("treeitem", name="100 (left)")).to_be_visible()

@@ -417,7 +417,7 @@ def test_a_long_table_shows_its_beginning_and_more_when_asked(visitor: Visitor) 
         {"id": f"qemu/{vmid}", "type": "qemu", "vmid": vmid, "node": "n1", "name": f"guest-{vmid}"}
         for vmid in range(100, 350)
     ]
-    visitor.answer("/cluster/resources", guests)
+    visitor.answer("/cluster/resources*", guests)
     visitor.open("datacenter/summary")
     table = visitor.page.get_by_role("grid", name="Guests")
     rows = table.get_by_role("row")

@@ -44,7 +44,7 @@ def test_the_tree_opens_over_the_page_and_closes_after_a_choice(visitor: Visitor
     """Also with guests whose node is gone. Turning the phone shows the tree beside the page."""
     a_cluster(visitor)
     guest = {"id": "qemu/100", "type": "qemu", "vmid": 100, "node": "n9", "name": "left", "status": "unknown"}
-    visitor.answer("/cluster/resources", [guest])
+    visitor.answer("/cluster/resources*", [guest])
     visitor.answer("/cluster/tasks", [])
     visitor.open("datacenter/summary")
     page = visitor.page

@@ -78,7 +78,7 @@ def visitor(visitor, host):
         }
         for vmid, name in GUESTS.items()
     ]
-    visitor.answer("/cluster/resources", guests)
+    visitor.answer("/cluster/resources*", guests)
     visitor.answer("/cluster/tasks", [])
     visitor.answer("/nodes/n2/lost-writes", {"volumes": [], "unchecked": []})
     return visitor
@@ -149,7 +149,7 @@ def test_loss_is_accepted_while_the_guests_node_is_offline(host, visitor):
     put(host, ".vmlist", {"version": 3, "ids": {101: {"node": "n3", "type": "qemu", "version": 2}}})
     put(host, "nodes/n3/qemu-server/101.conf", "scsi0: thin:vm-101-disk-0\n")
     put(host, "replica-marks/101.shutdown", str(int(time.time())))
-    visitor.answer("/cluster/resources", [{"id": "qemu/101", "type": "qemu", "vmid": 101, "node": "n3"}])
+    visitor.answer("/cluster/resources*", [{"id": "qemu/101", "type": "qemu", "vmid": 101, "node": "n3"}])
     visitor.open("datacenter/replication")
     row = table_row(visitor.page, "Replication jobs", "101-0")
     expect(row).to_contain_text("Not used by HA")

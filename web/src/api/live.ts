@@ -3,10 +3,11 @@
 
 import { useSyncExternalStore } from "react";
 
-import { get } from "./client";
+import { call, get } from "./client";
 import { listen } from "./events";
 import { asFailure, type ApiFailure } from "./failure";
 import type { ClusterEntry, NodeEntry, Resource, Task } from "./model";
+import { withStoppedGuests } from "./stopped";
 import { everySoOften } from "./polling";
 
 export interface Live {
@@ -42,6 +43,8 @@ const ALL: readonly Part[] = ["status", "resources", "tasks"];
 /** The changes of these are told to everybody. Who is not told of the status may not read it either. */
 const TOLD_TO_ALL: readonly Part[] = ["resources", "tasks"];
 
+const NO_DIGEST = "none";
+
 const NOTHING: Live = { members: [], resources: [], tasks: [], ready: false, unread: new Set(ALL), isOld: false };
 
 let live = NOTHING;
@@ -50,6 +53,8 @@ const listeners = new Set<() => void>();
 let stop: (() => void) | undefined;
 const wanted = new Set<Part>();
 let reading = false;
+/** Of the stopped guests in `live.resources`: the server leaves them out while it has the same. */
+let stoppedDigest = NO_DIGEST;
 let abort = new AbortController();
 
 export function useLive(): Live {
@@ -97,6 +102,7 @@ function start(): () => void {
     stream();
     abort.abort();
     live = NOTHING;
+    stoppedDigest = NO_DIGEST;
     failures.clear();
   };
 }
@@ -145,7 +151,11 @@ async function readPart(
       return { update: { members, cluster: entries.find((entry): entry is ClusterEntry => entry.type === "cluster") } };
     }
     if (part === "resources") {
-      return { update: { resources: await get("/cluster/resources", {}, options) } };
+      const { data, digest } = await call("GET", "/cluster/resources", { known: stoppedDigest }, options);
+      if (signal.aborted) return { update: {} };
+      const resources = digest === stoppedDigest ? withStoppedGuests(data, live.resources) : data;
+      stoppedDigest = digest ?? NO_DIGEST;
+      return { update: { resources } };
     }
     return { update: { tasks: await get("/cluster/tasks", {}, options) } };
   } catch (error) {

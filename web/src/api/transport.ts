@@ -10,6 +10,7 @@ export interface Envelope<T> {
   data: T;
   total?: number;
   changes?: string;
+  digest?: string;
   warnings?: string[];
 }
 

@@ -58,8 +58,9 @@ class Stream:
 class Encoded:
     """A large result as JSON, kept and given to many: envelope and compression are made once."""
 
-    def __init__(self, data: bytes) -> None:
-        self.data = data
+    def __init__(self, data: bytes, digest: str = "") -> None:
+        """``digest``: hexadecimal, for the envelope."""
+        self.data, self._digest = data, b',"digest":"%b"' % digest.encode() if digest else b""
         self._bodies: dict[str, tuple[bytes, bytes]] = {}
 
     def value(self) -> object:
@@ -70,6 +71,6 @@ class Encoded:
         """The body of the answer in a format, and the same compressed."""
         found = self._bodies.get(form)
         if found is None:
-            body = b'{"data":' + self.data + _ENDINGS[form]
+            body = b'{"data":' + self.data + self._digest + _ENDINGS[form]
             found = self._bodies[form] = (body, gzip.compress(body, 1, mtime=0))
         return found

@@ -6,6 +6,7 @@ list once per change of the state or of user.cfg.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import threading
 from collections import OrderedDict
@@ -66,6 +67,8 @@ class Resource(NamedTuple):
     privileges: tuple[str, ...]
     text: str
     reduced: str | None = None
+    is_stopped: bool = False
+    """A stopped guest's entry changes rarely."""
 
 
 # -- entries --------------------------------------------------------------------------------------------
@@ -173,7 +176,9 @@ def _pool_entry(name: str) -> Entry:
 def _resource(
     kind: str, path: str, privileges: tuple[str, ...], entry: Entry, reduced: Entry | None = None
 ) -> Resource:
-    return Resource(kind, path, privileges, _encode(entry), None if reduced is None else _encode(reduced))
+    is_stopped = kind == "vm" and entry["status"] == "stopped"
+    reduced_text = None if reduced is None else _encode(reduced)
+    return Resource(kind, path, privileges, _encode(entry), reduced_text, is_stopped)
 
 
 def _encode(entry: Entry) -> str:
@@ -201,10 +206,13 @@ class ResourceLists:
         self._lock = threading.Lock()
         self._key: tuple[int, UserConfig] | None = None
         self._resources: list[Resource] = []
-        self._lists: OrderedDict[tuple[str, str | None], Encoded] = OrderedDict()
+        self._lists: OrderedDict[tuple[str, str | None, str | None], Encoded] = OrderedDict()
 
-    def of(self, user: str, kind: str | None) -> Encoded:
-        """Return the resources of one or all types that ``user`` may see. Raises CfsError."""
+    def of(self, user: str, kind: str | None, known: str | None = None) -> Encoded:
+        """Return the resources of one or all types that ``user`` may see. Raises CfsError.
+
+        With ``known``, the result has the digest of the stopped guests, and omits them if that is the same.
+        """
         state = self._cluster.state()
         users = self._directory.users
         with self._lock:
@@ -214,27 +222,32 @@ class ResourceLists:
                 self._resources = build(state, pools, pool_of)
                 self._lists.clear()
                 self._key = (state.serial, users)
-            found = self._lists.get((user, kind))
+            found = self._lists.get((user, kind, known))
             if found is None:
-                found = self._lists[user, kind] = self._make(user, kind)
+                found = self._lists[user, kind, known] = self._make(user, kind, known)
                 if len(self._lists) > MAX_LISTS:
                     self._lists.popitem(last=False)
             else:
-                self._lists.move_to_end((user, kind))
+                self._lists.move_to_end((user, kind, known))
             return found
 
-    def _make(self, user: str, kind: str | None) -> Encoded:
+    def _make(self, user: str, kind: str | None, known: str | None) -> Encoded:
         caller = Caller(self._directory, user).for_listing()
         may: Callable[[str, tuple[str, ...]], bool] = lru_cache(maxsize=None)(
             lambda path, privileges: caller.may(path, *privileges)
         )
-        texts = [
-            text
+        shown = [
+            (text, entry.is_stopped)
             for entry in self._resources
             if (kind is None or entry.kind == kind)
             and (text := entry.text if may(entry.path, entry.privileges) else entry.reduced) is not None
         ]
-        return Encoded(f"[{','.join(texts)}]".encode("utf-8", "replace"))
+        digest = ""
+        if known is not None:
+            stopped = ",".join(text for text, is_stopped in shown if is_stopped)
+            digest = hashlib.sha256(stopped.encode("utf-8", "replace")).hexdigest()[:32]
+        texts = (text for text, is_stopped in shown if not (is_stopped and digest == known))
+        return Encoded(f"[{','.join(texts)}]".encode("utf-8", "replace"), digest)
 
 
 @lru_cache(maxsize=8)
@@ -243,9 +256,9 @@ def lists_of(settings: Settings) -> ResourceLists:
     return ResourceLists(cluster_state_of(settings), directory_of(settings))
 
 
-def _resources(ctx: Context, type: str | None = None) -> Encoded:  # noqa: A002 - the parameter's name
+def _resources(ctx: Context, type: str | None = None, known: str | None = None) -> Encoded:  # noqa: A002
     try:
-        return lists_of(ctx.settings).of(ctx.user, type)
+        return lists_of(ctx.settings).of(ctx.user, type, known)
     except CfsError as err:
         raise ApiError(500, str(err)) from err
 
@@ -322,6 +335,14 @@ OPERATIONS: Final = [
         handler=_resources,
         parameters={
             "type": String(description="Only show this type (sdn: networks).", enum=TYPES, optional=True),
+            "known": String(
+                description=(
+                    "For clients that poll: adds 'digest', of the stopped guests, next to 'data'. Pass that"
+                    " next time, and they are omitted while it is the same. Start with any text."
+                ),
+                max_length=64,
+                optional=True,
+            ),
         },
         returns=Array(items=RESOURCE),
         permission=All(
