@@ -10,7 +10,7 @@ ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
 ON_REQUEST = (
     *("ha", "health", "start-checks", "upgrade", "realms", "storage", "commands", "qm", "pct"),
-    *("config-history", "ha-size"),
+    *("config-history", "ha-size", "protection", "cluster-size"),
     *("firewall", "upload", "backup", "restic", "repository", "replication", "boot"),
 )
 """Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML,
@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--only",
         default="",
         metavar="TEXT",
-        help="only operations, migrations and failovers with this text in their name",
+        help="only the measurements with this text in their name",
     )
     parser.add_argument(
         "--upload-mib", type=int, default=1024, metavar="N", help="size of the uploaded file (1024)"

@@ -10,6 +10,7 @@ import json
 import re
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
@@ -86,6 +87,7 @@ class Visit(TypedDict):
     """And those that the page loads afterwards, for what the person may open next."""
     files: int
     search_seconds: NotRequired[list[float]]
+    idle_bytes: NotRequired[int]
 
 
 def visit_of(marks: Mapping[str, float], received: Sequence[Mapping[str, Any]]) -> Visit:
@@ -101,7 +103,9 @@ def visit_of(marks: Mapping[str, float], received: Sequence[Mapping[str, Any]]) 
     }
 
 
-def visit(browser: Browser, url: str, password: str, nodes: Sequence[str], queries: Sequence[str]) -> Visit:
+def visit(
+    browser: Browser, url: str, password: str, nodes: Sequence[str], queries: Sequence[str], idle: float = 0.0
+) -> Visit:
     """Open the page with an empty cache, log in, wait for the tree, and search for each query."""
     context = browser.new_context(ignore_https_errors=True, viewport=SCREEN)  # type: ignore[arg-type]
     context.set_default_timeout(PATIENCE)
@@ -117,9 +121,27 @@ def visit(browser: Browser, url: str, password: str, nodes: Sequence[str], queri
         page.evaluate(LOADED, QUIET_MS)
         result = visit_of(page.evaluate(MARKS), page.evaluate(RECEIVED))
         result["search_seconds"] = [search_seconds(page, query) for query in queries]
+        if idle:
+            result["idle_bytes"] = idle_bytes(page, idle)
         return result
     finally:
         context.close()
+
+
+def idle_bytes(page: Page, seconds: float) -> int:
+    """Return what the page receives while nobody touches it, with headers, as it is sent."""
+    received = Counter[str]()
+    session = page.context.new_cdp_session(page)
+    session.on(
+        "Network.dataReceived", lambda event: received.update({event["requestId"]: event["dataLength"]})
+    )
+    session.on(
+        "Network.loadingFinished",
+        lambda event: received.__setitem__(event["requestId"], event["encodedDataLength"]),
+    )
+    session.send("Network.enable")
+    page.wait_for_timeout(seconds * 1000)
+    return received.total()
 
 
 def search_seconds(page: Page, query: str) -> float:
@@ -147,7 +169,11 @@ def main() -> None:
             chromium_in(request["netns"], Path(scratch), before=request["before"]) as browser,
         ):
             visit(browser, *place)  # the first one reads the browser itself from the disk
-            answer: dict[str, Any] = {"visits": [visit(browser, *place) for _ in range(request["rounds"])]}
+            answer: dict[str, Any] = {
+                "visits": [
+                    visit(browser, *place, request.get("idle_seconds", 0)) for _ in range(request["rounds"])
+                ]
+            }
     except Error as error:
         answer = {"error": str(error).strip()}
     print(json.dumps(answer))

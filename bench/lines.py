@@ -142,6 +142,33 @@ HISTORY_WRITES = {
     for name in _WRITES
 }
 HISTORY_MEMORY = Line("history, added RSS", "MiB", Goal(15))
+
+
+def _against_release(name: str, unit: str, limit: float) -> tuple[Line, Line]:
+    return Line(f"{name}, 0.4", unit, None), Line(
+        f"{name}, now", unit, Goal(limit, Basis.LINE, line=f"{name}, 0.4")
+    )
+
+
+PROTECTED_IDLE = _against_release("30 idle VMs", "s/min", 0.05)
+PROTECTED_PSS = _against_release("30 VMs, PSS", "MiB", 0.1)
+PROTECTED_WRITING = _against_release("30 writing VMs", "s/min", 0.2)
+PROTECT_TIME = _against_release("protect 30", "s", 0.2)
+PROTECTED_OLDEST = Line("10 s limit, max age", "s", Goal(10))
+REPLICATED_IDLE = {
+    30: Line("30 idle jobs", "s/min", None),
+    300: Line("300 idle jobs", "s/min", Goal(10, Basis.LINE, line="30 idle jobs")),
+}
+SIXTEEN_IDLE = (
+    Line("16 nodes, no guest", "s/min", None),
+    Line("16 nodes, 2,000", "s/min", Goal(1.5, Basis.LINE, line="16 nodes, no guest")),
+)
+SIXTEEN_EXCHANGE = Line("16 nodes, exchange", "s", None)
+STATUS_MESSAGES = _against_release("150 guests", "1/min", 0.05)
+IDLE_BROWSER = {
+    1000: Line("idle page, 1,000", "kB", None),
+    10_000: Line("idle page, 10,000", "kB", Goal(2, Basis.LINE, line="idle page, 1,000")),
+}
 HA_RECOVERIES = {
     1000: (Line("250 of 1,000, round", "s", None, scale=1), Line("250 of 1,000, all", "s", None, scale=1)),
     10_000: (
@@ -393,6 +420,8 @@ ONCE = (
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
     *(SYNC_SMALL, SYNC_LARGE, HISTORY_SMALL, HISTORY_LARGE, HISTORY_MEMORY),
     *(line for pair in (*HISTORY_WRITES.values(), *HA_RECOVERIES.values()) for line in pair),
+    *(*PROTECTED_IDLE, *PROTECTED_PSS, *PROTECTED_WRITING, *PROTECT_TIME, PROTECTED_OLDEST),
+    *(*REPLICATED_IDLE.values(), *SIXTEEN_IDLE, SIXTEEN_EXCHANGE, *STATUS_MESSAGES, *IDLE_BROWSER.values()),
     *BACKUPS,
     *RESTIC,
     *(line for group in REPOSITORY.values() for line in group),

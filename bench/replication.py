@@ -35,7 +35,7 @@ for _ in sys.stdin:
     runner.run(job)
     print("done", flush=True)
 """
-"""Keeps its connection between runs, like the scheduler's worker for a schedule of seconds."""
+"""Keeps its connection between runs, like the scheduler's workers."""
 
 
 def replication(figures: Figures, rounds: int, report: Report) -> None:

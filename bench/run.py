@@ -18,6 +18,7 @@ from bench.arguments import PARTS
 from bench.backup import backup
 from bench.boot import boot
 from bench.cluster import calm, measured_cluster, used_by_daemons
+from bench.cluster_size import cluster_size
 from bench.commands import commands
 from bench.compare import compare
 from bench.config_history import config_history
@@ -30,6 +31,7 @@ from bench.measure import TREE, Figures, Side
 from bench.migration import migration
 from bench.pct import pct
 from bench.priorities import place, prefer
+from bench.protection import protection
 from bench.qm import qm
 from bench.realms import realms
 from bench.replication import replication
@@ -67,6 +69,8 @@ def run(arguments: argparse.Namespace) -> int:
         "nodes",
         "ha",
         "ha-size",
+        "protection",
+        "cluster-size",
         "storage",
         "commands",
         "boot",
@@ -93,6 +97,10 @@ def run(arguments: argparse.Namespace) -> int:
         _try("ha", lambda: ha(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
     if "ha-size" in parts:
         _try("ha-size", lambda: ha_size(next(iter(figures.values())), arguments.rounds, _say))
+    if "protection" in parts:
+        _try("protection", lambda: protection(next(iter(figures.values())), _say, arguments.only))
+    if "cluster-size" in parts:
+        _try("cluster-size", lambda: cluster_size(next(iter(figures.values())), _say, arguments.only))
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))

@@ -125,14 +125,14 @@ def _login_to_tree(figures: Figures, lab: Lab, node: Node, rounds: int, line: Li
     chosen = (line, lines.FIRST_LOAD, lines.ALL_PARTS) if line is lines.LOGIN else (line,)
     queries = QUERIES if line is lines.LOGIN_MANY else ()
     try:
-        visits = _visits(lab, node, rounds, queries)
+        seen = visits(lab, node, rounds, queries)
     except LabError as error:
         reason = str(error).strip().splitlines()[0]
         for each in (line, lines.SEARCH_MANY) if queries else chosen:
             figures.missing[each.name] = reason
         report(f"not measured: {reason}")
         return
-    for visit in visits:
+    for visit in seen:
         figures.add(line, visit["seconds"])
         if queries:
             figures.add(lines.SEARCH_MANY, max(visit["search_seconds"]))
@@ -141,7 +141,9 @@ def _login_to_tree(figures: Figures, lab: Lab, node: Node, rounds: int, line: Li
             figures.add_value(lines.ALL_PARTS, visit["all_bytes"] / 1000)
 
 
-def _visits(lab: Lab, node: Node, rounds: int, queries: Sequence[str]) -> Sequence[dict[str, Any]]:
+def visits(
+    lab: Lab, node: Node, rounds: int, queries: Sequence[str], *, idle_seconds: float = 0.0
+) -> Sequence[dict[str, Any]]:
     """As bench.browser gives them. Raises LabError."""
     if not Path(CHROMIUM).exists():
         raise LabError(f"no {CHROMIUM} (apt-get install chromium-headless-shell)")
@@ -152,6 +154,7 @@ def _visits(lab: Lab, node: Node, rounds: int, queries: Sequence[str]) -> Sequen
         "nodes": lab.record.node_names(),
         "rounds": rounds,
         "queries": list(queries),
+        "idle_seconds": idle_seconds,
         "before": BEFORE_OTHERS,
     }
     try:
@@ -174,5 +177,5 @@ def _visits(lab: Lab, node: Node, rounds: int, queries: Sequence[str]) -> Sequen
         raise LabError(f"the browser failed: {last[0]}") from None
     if "error" in answer:
         raise LabError(f"the browser failed: {answer['error']}")
-    visits: list[dict[str, Any]] = answer["visits"]
-    return visits
+    seen: list[dict[str, Any]] = answer["visits"]
+    return seen
