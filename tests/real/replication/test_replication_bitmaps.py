@@ -10,8 +10,9 @@ import pytest
 
 from quorate.guests.core.replicas.lost_writes import list_lost
 from quorate.guests.core.replicas.method import ReplicationError
-from quorate.guests.qemu.qmp.monitor import ask
+from quorate.guests.qemu.qmp.monitor import ask, human_command
 from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.write_tracking.direct_reads import DirectReads
 from quorate.guests.replication.bitmaps import method, source
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
@@ -45,6 +46,8 @@ def start(vm):
 
 def assert_equal(vm, replica, keys=DISKS):
     for key in keys:
+        if running_pid(vm.host.settings, VMID):  # a small run does not flush qcow2's tables
+            human_command(vm.host.settings, VMID, f"qemu-io drive-{key} flush")
         assert replica.content(key) == stored(vm, key), key
 
 
