@@ -111,8 +111,8 @@ class Deadlines:
         self._round_at = now
         self._acted = False
 
-    def own_state_arrived(self, now: float) -> None:
-        """The others' states are as large and share the ring, so their time starts now."""
+    def state_arrived(self, now: float) -> None:
+        """The wait is for progress: in a large cluster, all states together take longer than the timeout."""
         self._round_at = now
 
     def progress(self, now: float) -> None:

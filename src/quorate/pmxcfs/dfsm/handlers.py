@@ -212,8 +212,7 @@ class Synchronisation:
             member.leave(clock, f"second state from node {sender.nodeid} in one round")
         else:
             member.round.states[sender] = data[STATE_HEADER_SIZE:]
-            if sender == member.own:
-                member.deadlines.own_state_arrived(clock.mono)
+            member.deadlines.state_arrived(clock.mono)
             if len(member.round.states) == len(member.members):
                 self._complete(clock)
 

@@ -2,7 +2,9 @@
 
 import pytest
 
+from quorate.config.availability.timing_budget import exchange_bytes
 from quorate.ha.engine.timing import MIN_FAST_TIMEOUT, fast_timeout
+from quorate.pmxcfs.base.wire import MessageType
 from quorate.pmxcfs.dfsm.deadlines import FAST_PROGRESS_SECONDS
 from quorate.pmxcfs.dfsm.effects import Mode
 from tests.unit.pmxcfs.replication.playbook import Node, Ring, leaves, mkdir
@@ -72,3 +74,19 @@ def test_silent_leader_is_left_soon_but_a_slow_one_gets_its_time():
         while follower.mode is not Mode.UPDATE:
             assert ring.step()
         assert leaves(follower.wait(FAST_PROGRESS_SECONDS)) == gives_up
+
+
+def test_exchange_of_64_nodes_has_the_calculated_size_and_may_outlast_the_timeout():
+    ring = Ring(*(Node(nodeid) for nodeid in range(1, 65)))
+    for node in ring.nodes.values():
+        for number in range(199):
+            node.tree.mkdir(b"d%d" % number, 1, node.wall, node.mono)
+        node.machine.quorum(True, node.clock, nodes=frozenset(ring.nodes), expected=64)
+    ring.confchg(*ring.nodes, joined=list(ring.nodes))
+    while ring.step():
+        for nodeid, node in ring.nodes.items():
+            if node.mode is Mode.START_SYNC:
+                ring.take(nodeid, node.wait(0.75))
+    states = [data for _, kind, data in ring.sent if kind is MessageType.STATE]
+    assert (len(states), {node.mode for node in ring.nodes.values()}) == (64, {Mode.SYNCED})
+    assert 63 * sum(map(len, states)) == pytest.approx(exchange_bytes(64, 200), rel=0.01)
