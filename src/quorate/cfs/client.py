@@ -22,6 +22,7 @@ from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
+from quorate.cfs.list_cache import GuestListCache
 from quorate.cfs.products import VERSION_KEY, Product, identify
 from quorate.config.companion.names import COMPANIONS, may_need_conversion
 from quorate.ipc.client import Client, IpcError, IpcUnavailableError
@@ -322,7 +323,7 @@ class Cfs:
 
     def guests_fresh(self) -> dict[int, Guest]:
         """As `guests`, and never older than the counters that were read before."""
-        return _guests(self._ask("read the guest list", lambda daemon: daemon.use(Client.guests)))
+        return self._ask("read the guest list", _guest_lists.get)
 
     def read_fresh(self, path: str) -> bytes | None:
         """As `read`, and never older than the counters that were read before; None: no such file."""
@@ -532,6 +533,9 @@ def _guests(found: dict[str, Any]) -> dict[int, Guest]:
         int(vmid): Guest(str(entry["node"]), str(entry["type"]), int(entry.get("version", 0)))
         for vmid, entry in (found.get("ids") or {}).items()
     }
+
+
+_guest_lists: Final = GuestListCache(lambda daemon: _guests(daemon.use(Client.guests)))
 
 
 def is_outage(cfs: Cfs, error: BaseException) -> bool:
