@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
 from typing import Any, Final
 
 from quorate.base.errors import ClusterError
@@ -98,7 +97,12 @@ class Gate:
         host = self._host
         if node == host.node:
             return [
-                {"id": each.job.id, "next_sync": each.next_sync, **asdict(each.state)}
+                {
+                    "id": each.job.id,
+                    "next_sync": each.next_sync,
+                    "last_sync": each.state.current_at,
+                    "fail_count": each.state.fail_count,
+                }
                 for each in read_status(host)
             ]
         try:

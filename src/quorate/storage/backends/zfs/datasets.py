@@ -102,11 +102,15 @@ def identify_snapshots(dataset: str, what: str) -> list[SnapshotIdentity]:
 
 def unchanged_since(snapshots: Mapping[str, str], what: str) -> dict[str, str]:
     """Return the GUID of the named snapshot for each dataset that still equals it."""
-    if not snapshots:
+    if not (snapshots and (candidates := _list_unchanged(snapshots, what))):
         return {}
     # A flushed write may be only in the intent log, which ``written`` does not count
-    pools = sorted({dataset.partition("/")[0] for dataset in snapshots})
+    pools = sorted({dataset.partition("/")[0] for dataset in candidates})
     run_tool(["zpool", "sync", *pools], what, timeout=CHANGE_TIMEOUT)
+    return _list_unchanged({dataset: snapshots[dataset] for dataset in candidates}, what)
+
+
+def _list_unchanged(snapshots: Mapping[str, str], what: str) -> dict[str, str]:
     options = ["-d", "1", "-t", "filesystem,volume,snapshot", "-s", "createtxg", "-o", "name,guid,written"]
     listing = run_tool(
         ["zfs", "list", "-Hp", *options, *snapshots], what, accept=(0, 1)
