@@ -111,7 +111,11 @@ def used_by_corosync(lab: Lab) -> float:
 
 def used_by_nodes(lab: Lab) -> float:
     """Return the CPU seconds of all processes of all nodes."""
-    return sum(_processor_seconds(lab.record.cgroup / node.name) for node in lab.nodes)
+    return sum(used_by_node(lab, node) for node in lab.nodes)
+
+
+def used_by_node(lab: Lab, node: Node) -> float:
+    return _processor_seconds(lab.record.cgroup / node.name)
 
 
 def used_by_daemons(lab: Lab) -> dict[str, float]:

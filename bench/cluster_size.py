@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from bench import lines
-from bench.cluster import QUIET_UNITS, measured_cluster, used_by_nodes
+from bench.cluster import QUIET_UNITS, measured_cluster, used_by_node, used_by_nodes
 from bench.compare import clone_of
 from bench.measure import Figures, Report
 from bench.web import NO_HISTORY, shares, visits
@@ -38,6 +38,22 @@ _CFS = (
 )
 _SENT = _CFS + "print(cfs.counters()['groups']['status']['sent'])"
 _KNOWN = _CFS + "print(sum(columns[2] == '{}' for key, columns in cfs.rrd_dump().items() if '-vm' in key))"
+_PEERS = (
+    _CFS
+    + """
+import os, time
+from quorate.rrd import batch
+from quorate.rrd.layout import GUEST
+due = time.monotonic()
+while not os.path.exists("/run/done"):
+    known = {**dict.fromkeys(GUEST.columns, 123456789), "status": "running", "time": int(time.time())}
+    for node in range(63):
+        values = [(f"pve-vm-9.0/{100 + vmid}", GUEST.value(known)) for vmid in range(node, 10_000, 63)]
+        cfs.status_set_many([(batch.KEY, part) for part in batch.pack(values)])
+        due += 10 / 63
+        time.sleep(max(0, due - time.monotonic()))
+"""
+)
 _STALL = """
 import pathlib, subprocess, time
 longest, done = 0.0, time.monotonic()
@@ -55,7 +71,12 @@ print(longest)
 
 def cluster_size(figures: Figures, report: Report, only: str = "") -> None:
     """Each figure is one long measurement, so there are no rounds."""
-    for name, measure in (("16 nodes", _stopped), ("messages", _messages), ("browser", _browser)):
+    for name, measure in (
+        ("16 nodes", _stopped),
+        ("peers", _peers),
+        ("messages", _messages),
+        ("browser", _browser),
+    ):
         if only in name:
             report(name)
             measure(figures, report)
@@ -78,6 +99,20 @@ def _stopped(figures: Figures, report: Report) -> None:
             lab.nodes[-1].systemctl("stop", "pve-cluster")
             figures.add_value(lines.SIXTEEN_EXCHANGE, float(probe.stdout.read()))
         wait_writable(lab.nodes[0])
+
+
+def _peers(figures: Figures, report: Report) -> None:
+    """One real node receives what 63 others would send of 10,000 running guests."""
+    with measured_cluster(2) as lab:
+        receiver, sender = lab.nodes
+        for node in lab.nodes:
+            node.run(["sh", "-c", NO_HISTORY])
+        with sender.start_process([PYTHON, "-c", _PEERS]):
+            _wait_for_usage(receiver, 10_000, "running")
+            before = used_by_node(lab, receiver)
+            time.sleep(MINUTE)
+            figures.add_value(lines.SIMULATED_PEERS, used_by_node(lab, receiver) - before)
+            sender.run(["touch", "/run/done"])
 
 
 def _messages(figures: Figures, report: Report) -> None:

@@ -303,3 +303,15 @@ def test_change_is_not_loaded_while_a_node_has_short_timers(lengthens: bool) -> 
     world.run(100)
     assert world.is_settled(), world.story()
     assert {b"token: 5000" in node.running for node in world.nodes.values()} == {lengthens}
+
+
+def test_change_is_confirmed_only_after_a_lost_link_would_have_shown():
+    world = World(conf(1, addresses(3, 1)), 1)
+    world.run(20)
+    assert world.edit(world.nodes["n1"], conf(2, addresses(3, 1), more="  token: 40000\n"))
+    world.run(80)
+    assert {node.machine.phase for node in world.nodes.values()} == {Phase.TRIED}
+    assert "the failure of one node may reset the others" in world.story()
+    world.run(30)
+    assert world.is_settled(), world.story()
+    assert all(b"token: 40000" in node.running for node in world.nodes.values())

@@ -74,7 +74,11 @@ def run_until_confirmed(node, job):
 def wait_for_replica(node, vmid, target, after=0):
     def recorded():
         text = node.run(["cat", f"/etc/pve/nodes/{target.name}/replicas/{vmid}"], check=False).stdout
-        return (time := json.loads(text or '{"time": 0}')["time"]) > after and time
+        record = json.loads(text or '{"time": 0, "job": ""}')
+        files = sh(node, "cat /etc/pve/nodes/*/replicas/confirmed 2> /dev/null || true").splitlines()
+        entries = (json.loads(each)["jobs"].get(record["job"], (0, 0)) for each in files)
+        time = max([record["time"], *(time for base, time in entries if base == record["time"])])
+        return time > after and time
 
     return wait_for(
         recorded,

@@ -332,3 +332,8 @@ def test_quorum_is_regained_with_nodes_that_say_nothing_of_votes(node: Node) -> 
     (node.settings.mountpoint / ".members").write_text(json.dumps(members))
     membership._regain_quorum(node.host, "n3")
     assert node.commands.called == ["corosync-quorumtool -e 2"]
+
+
+def test_join_warns_if_the_new_node_makes_corosync_too_slow_for_ha(node):
+    node.settings.cluster_conf.write_bytes(CONF.replace(b"totem {", b"totem { token: 21000"))
+    assert any("set 'token: 21000' or less" in text for text in membership.add(node.host, NEW).warnings)

@@ -7,6 +7,7 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.cli.commands import quorate_setup
 from quorate.node.host import Host
+from tests.simulation.corosync_conf_world import conf
 
 STORAGES = """dir: local
 \tpath /var/lib/vz
@@ -240,3 +241,9 @@ def test_guest_that_would_lose_its_backup_job_by_a_move_is_named(check, job, cau
     assert f"backups of VM 100\n    job 'old' cannot run on 'n2': {cause}" in output
     output = run(f"{jobs}vzdump: new\n\tschedule daily\n\tall 1\n\tnode n2\n")[1]
     assert "job 'new' saves the guest" in output.partition("Would work with limits")[2]
+
+
+@pytest.mark.parametrize(("nodes", "warns"), [(30, False), (37, True)])
+def test_large_cluster_with_corosyncs_default_coefficient_is_too_slow_for_ha(check, nodes, warns):
+    text = conf(1, {f"n{number}": {0: f"10.0.0.{number}"} for number in range(1, nodes + 1)})
+    assert ("'token_coefficient: 0'" in check({"corosync.conf": text})[1]) == warns

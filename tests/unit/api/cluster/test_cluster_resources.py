@@ -324,3 +324,20 @@ def test_storage_is_inactive_with_its_reason_despite_older_usage_data(lists, wor
         world.counters["n1"] = {"kv/inactive-storages": count}
         entry = _of(lists)["storage/n1/local"]
         assert (entry["status"], entry.get("reason")) == expected
+
+
+def test_stopped_guests_are_left_out_only_while_the_client_has_them(lists, world, clock):
+    def ask(known):
+        answer = json.loads(lists.of("root@pam", "vm", known).bodies("json")[0])
+        return [entry["vmid"] for entry in answer["data"]], answer.get("digest")
+
+    def stop(cores):
+        world.usage["pve-vm-9.0/101"] = f"0::stopped:0:1:{cores}"
+        clock.now += 10
+
+    stop("1")
+    assert ask(None) == ([100, 101], None)
+    guests, digest = ask("none")
+    assert (guests, ask(digest)) == ([100, 101], ([100], digest))
+    stop("2")
+    assert ask(digest)[0] == [100, 101]

@@ -191,3 +191,10 @@ def test_usage_of_a_former_guest_is_left_out(api, settings, drawn, monkeypatch):
     assert [each.get("cpu") for each in points] == [None, None, 3.0]
     api.raw("GET", "/nodes/n1/qemu/100/rrd", ds="cpu", timeframe="hour")
     assert drawn[0][drawn[0].index("--start") + 1] == str(now)
+
+
+def test_guest_that_never_ran_has_empty_graphs(api, settings):
+    (settings.rrd_dir / "pve-vm-9.0/100").unlink()
+    points = api("GET", "/nodes/n1/qemu/100/rrddata", timeframe="hour")
+    assert len(points) >= 70
+    assert all(point.keys() == {"time"} for point in points)

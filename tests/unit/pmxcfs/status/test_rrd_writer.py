@@ -11,11 +11,13 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import TypeVar
 
 import pytest
 
 from quorate.rrd import librrd, writer as rrdwriter
+from quorate.rrd.layout import GUEST
 from quorate.rrd.librrd import LibrrdError
 from quorate.rrd.rewind import last_update
 from quorate.rrd.rrdcached import Rrdcached, RrdcachedError
@@ -442,3 +444,27 @@ def test_a_clock_that_stays_in_1970_deletes_nothing(tmp_path: Path) -> None:
         assert writer.wait_idle(10)
     writer.stop(10)
     assert path.read_bytes() == before
+
+
+@pytest.mark.parametrize(
+    ("status", "free_gib", "exists", "is_written"),
+    [
+        ("running", 5, False, True),
+        ("stopped", 5, False, False),
+        ("running", 3, False, False),
+        ("stopped", 3, True, True),
+    ],
+)
+def test_guest_gets_a_file_once_it_runs_and_if_there_is_room(
+    tmp_path, files, monkeypatch, status, free_gib, exists, is_written
+):
+    monkeypatch.setattr(
+        "os.statvfs", lambda _: SimpleNamespace(f_frsize=1 << 30, f_blocks=100, f_bavail=free_gib)
+    )
+    (path := tmp_path / "pve-vm-9.0/100").parent.mkdir()
+    if exists:
+        path.write_bytes(b"RRD")
+    writer = writer_in(tmp_path)
+    writer.submit(b"pve-vm-9.0/100", GUEST.value({"status": status, "time": 1795354124}))
+    writer.stop(10)
+    assert (path.exists(), bool(files.updated)) == (is_written, is_written)
