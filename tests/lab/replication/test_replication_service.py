@@ -5,7 +5,9 @@ import json
 import pytest
 
 from lab import wait_for
+from lab.guests.debian_container import ensure_busybox_template
 from lab.storage.btrfs import mount_btrfs
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
 from tests.lab.replication.support_replication import is_confirmed, run_until_confirmed, sh, wait_for_replica
 
 pytestmark = pytest.mark.timeout(1800)
@@ -19,7 +21,7 @@ def nodes(laboratories):
         first, second, _ = lab.nodes
         for node in (first, second):
             mount_btrfs(node, "/mnt/btrfs")
-        sh(first, "pvesm add btrfs btrfs --path /mnt/btrfs --content images --nodes n1,n2")
+        sh(first, "pvesm add btrfs btrfs --path /mnt/btrfs --content images,rootdir --nodes n1,n2")
         for vmid, disk in DISKS.items():
             sh(first, f"qm create {vmid} --kvm 0 --memory 32 --vga none --freeze 1 --virtio0 {disk}")
             sh(first, f"qm start {vmid}; pvesr create-local-job {vmid}-0 n2 --schedule yearly")
@@ -93,3 +95,19 @@ def test_replica_of_an_idle_guest_stays_current_without_runs_and_beside_a_hangin
     finally:
         sh(third, "pkill -CONT -f '^sshd.*root'")
     wait_for_newer(target, "103-0", now(source))
+
+
+@pytest.mark.parametrize("size", ["0", "0.0625"], ids=["subvolume", "image"])
+def test_idle_container_on_btrfs_is_confirmed_until_it_writes(nodes, size):
+    source, target, _ = nodes
+    upload_template(source, ensure_busybox_template(), BUSYBOX)
+    ct = Ct(source, 200 + len(size))
+    ct.create("--unprivileged", "1", rootfs=f"btrfs:{size}").pct("start")
+    sh(source, f"pvesr create-local-job {ct.vmid}-0 n2 --schedule yearly")
+    wait_for_replica(source, ct.vmid, target)
+    for change in ("echo one > /file", "printf x 1<> /file"):
+        run_until_confirmed(source, f"{ct.vmid}-0")
+        sh(source, "sleep 6")  # ext4's multi-mount protection writes every 5 s
+        assert is_confirmed(source, f"{ct.vmid}-0")
+        ct.sh(change)
+        assert not is_confirmed(source, f"{ct.vmid}-0")

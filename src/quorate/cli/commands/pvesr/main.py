@@ -106,7 +106,7 @@ def _commands(settings: Settings) -> Iterator[Command]:
     yield command(
         "status", 0, _status, "Show the status of the jobs of this node's guests.", guest | dict(_FORMAT)
     )
-    yield command("replicas", 0, _replicas, "Show the age of each replica in the cluster.", {})
+    yield command("replicas", 0, _replicas, "Show the age of each replica in the cluster.", _FORMAT)
     yield command("lost", 0, _lost, _BY_NAME[f"GET {_LOST}"].description, {})
     yield command("read", 0, _read, "Show a job's settings.", job)
     yield command("log", 0, _log, "Show the log of a job's last run on this node.", job)
@@ -199,9 +199,11 @@ def _status(host: Host, params: Params) -> None:
 def _replicas(host: Host, params: Params) -> None:
     from quorate.guests.core.replicas.plan import age_text
 
+    if (jobs := _table(host, f"GET {_JOBS}", params)) is None:
+        return
     row = "{:<10} {:<20} {:>20} {}".format
     print(row("JobID", "Node", "State of", "Age"))
-    for job in _call(host, f"GET {_JOBS}"):
+    for job in jobs:
         moment = job.get("replica_time", 0)
         print(
             row(

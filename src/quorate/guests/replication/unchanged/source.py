@@ -23,6 +23,7 @@ from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.marks import last_change
 from quorate.guests.core.replicas.records import read_recorded
+from quorate.guests.core.replicas.snapshots.local_volumes import LocalVolumes
 from quorate.guests.core.replicas.snapshots.marker import marker_path
 from quorate.guests.core.replicas.snapshots.model import snapshot_name
 from quorate.guests.core.replicas.state import States, update_states
@@ -31,7 +32,7 @@ from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import runtime_of
 from quorate.guests.qemu.write_tracking.counts import CountedBitmaps, Counts, query_counts
 from quorate.guests.qemu.write_tracking.tracker import Tracker
-from quorate.guests.replication.container.quiet import quiet_volumes
+from quorate.guests.replication.container.quiet import equal_their_snapshot, quiet_volumes
 from quorate.guests.replication.sessions import Sessions
 from quorate.guests.replication.status import read_config_bytes
 from quorate.guests.replication.unchanged.claims import Claim, unchanged_snapshots
@@ -71,7 +72,7 @@ def confirm_unchanged(
     jobs = [job for job in read_jobs(host.cfs) if job.id in job_ids and job.target == target]
     candidates = {each.job.id: each for each in _candidates(host, storages, jobs, started)}
     claims = {
-        **_snapshot_claims(storages, [each for each in candidates.values() if each.snapshot]),
+        **dict(_snapshot_claims(host, storages, [each for each in candidates.values() if each.snapshot])),
         **dict(_bitmap_claims(host, storages, [each for each in candidates.values() if not each.snapshot])),
     }
     if not claims or (remote := sessions.connect(sessions.find(target)[1])) is None:
@@ -125,17 +126,19 @@ def _candidates(host: Host, storages: Storages, jobs: Iterable[Job], now: int) -
                 yield _Candidate(job, selection.volumes, snapshot, replica.time)
 
 
-def _snapshot_claims(storages: Storages, candidates: list[_Candidate]) -> dict[str, Claim]:
+def _snapshot_claims(
+    host: Host, storages: Storages, candidates: list[_Candidate]
+) -> Iterator[tuple[str, Claim]]:
     found = unchanged_snapshots(
         storages, ((volid, str(each.snapshot)) for each in candidates for volid in each.volumes)
     )
-    return {
-        each.job.id: Claim(
-            each.job.guest, str(each.snapshot), {}, {volid: found[volid] for volid in each.volumes}
-        )
-        for each in candidates
-        if found.keys() >= {*each.volumes}
-    }
+    for each in candidates:
+        vmid, name, others = each.job.guest, str(each.snapshot), {*each.volumes} - found.keys()
+        with suppress(*_FAILURES, KeyError):  # a run may have just deleted the snapshot
+            if others and equal_their_snapshot(host, vmid, others, name):
+                found |= {volid: LocalVolumes(host, vmid).snapshots(volid)[name].id for volid in others}
+        if found.keys() >= {*each.volumes}:
+            yield each.job.id, Claim(vmid, name, {}, {volid: found[volid] for volid in each.volumes})
 
 
 def _bitmap_claims(
