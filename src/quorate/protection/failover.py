@@ -108,7 +108,10 @@ class Failovers:
             if snapshot.used_share(target, name) >= FULL_SHARE
         ]
         if snapshot.preview.timing_problem:
-            doubts.append("Corosync's timeouts are so long that the watchdog may also reset healthy nodes")
+            doubts.append(
+                "Corosync's timeouts are so long that the watchdog may also reset healthy nodes:"
+                " HA_COROSYNC_TOO_SLOW in 'pvecm health' names the settings"
+            )
         if view.manager is None or not is_fresh(view.manager.timestamp, view.wall_time):
             doubts.append("HA has no working master")
         if target not in view.agents or not is_fresh(view.agents[target].timestamp, view.wall_time):
