@@ -318,3 +318,25 @@ def test_pvesr_prints_the_tables_of_proxmox_ve(cluster, monkeypatch, capsys):
     cluster.set_guest(100, "scsi0: zfs:vm-100-disk-0\n")
     assert pvesr.main(["create-local-job", "100-0", "n2"], cluster.settings) == 0
     assert capsys.readouterr().err == ""
+
+
+def test_killed_run_is_a_failure_and_is_repeated_at_once_only_the_first_time(cluster):
+    def run_and_die():
+        if (pid := os.fork()) == 0:
+            cluster.replicate = lambda _: os._exit(0)
+            try:
+                cluster.round()
+            finally:
+                os._exit(1)
+        assert os.waitpid(pid, 0)[1] == 0
+        cluster.now += 2
+        return cluster.api("GET", STATUS)[0]
+
+    cluster.create(schedule="22:30")
+    status = run_and_die()
+    assert (status["fail_count"], "was killed" in status["error"]) == (1, True)
+    assert status["next_sync"] <= cluster.now
+    assert run_and_die()["fail_count"] == 2
+    assert cluster.round() == []
+    assert cluster.round(600) == [("100-0", "n2", 0)]
+    assert cluster.api("GET", STATUS)[0]["fail_count"] == 0

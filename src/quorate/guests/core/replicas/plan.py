@@ -159,6 +159,18 @@ def after_blocked(state: JobState, reason: str, now: int) -> JobState:
     )
 
 
+def after_kill(state: JobState) -> JobState:
+    """Return the state of a run whose process is gone. It is repeated at once, unless that recurs."""
+    return replace(
+        state,
+        pid=None,
+        ptime=None,
+        fail_count=state.fail_count + 1,
+        error="the run was cut short: its process was killed, or the node went down",
+        last_try=state.last_try if state.fail_count else 0,
+    )
+
+
 def schedule_problem(job: Job) -> str | None:
     """Return why the job's schedule, which may have been edited by hand, is invalid."""
     try:

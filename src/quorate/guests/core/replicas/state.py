@@ -15,7 +15,7 @@ from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.settings import Settings
 from quorate.config.replication import Job
 from quorate.guests.core.replicas.errors import ReplicationError
-from quorate.guests.core.replicas.plan import JobState
+from quorate.guests.core.replicas.plan import JobState, after_kill
 from quorate.node.host import Host
 from quorate.tasks.upid import process_start_time
 
@@ -35,6 +35,7 @@ class States:
     """The file at one moment. A damaged one reads as empty: that costs a slower run, never data."""
 
     def __init__(self, settings: Settings) -> None:
+        self._settings = settings
         self.is_damaged = False
         self.guests: dict[str, Entries] = {}
         try:
@@ -46,11 +47,16 @@ class States:
 
     def of(self, job: Job) -> JobState:
         """Return a job's state; ``pid`` only while that process runs."""
+        state = self._stored(job)
+        if state.pid is None or process_start_time(state.pid) == state.ptime:
+            return state
+        if (now := States(self._settings)._stored(job)) != state:  # it has just ended
+            return now
+        return after_kill(state)
+
+    def _stored(self, job: Job) -> JobState:
         entries = self.guests.get(str(job.guest), {})
-        state = _load(entries.get(_stored_key(entries, job), {}))
-        if state.pid is not None and process_start_time(state.pid) != state.ptime:
-            return replace(state, pid=None, ptime=None)
-        return state
+        return _load(entries.get(_stored_key(entries, job), {}))
 
 
 def await_runs(host: Host, vmid: int) -> None:
