@@ -85,7 +85,7 @@ def cluster_size(figures: Figures, report: Report, only: str = "") -> None:
 def _stopped(figures: Figures, report: Report) -> None:
     with measured_cluster(NODES) as lab:
         _start(lab, "pvestatd")
-        time.sleep(MINUTE / 2)
+        _wait_for_health(lab)
         figures.add_value(lines.SIXTEEN_IDLE[0], _cpu_per_minute(lab))
         report(f"{STOPPED} stopped guests")
         for node, vmids in zip(lab.nodes, shares(NODES, STOPPED), strict=True):
@@ -123,7 +123,7 @@ def _messages(figures: Figures, report: Report) -> None:
             _create(node, vmids)
             node.run(["bash", "-ec", _PRETEND, "bash", *map(str, vmids)])
             _wait_for_usage(lab.nodes[1], RUNNING, "running")
-            time.sleep(MINUTE / 4)
+            _wait_for_health(lab)
             before = int(node.python(_SENT))
             time.sleep(MINUTE)
             figures.add_value(line, int(node.python(_SENT)) - before)
@@ -161,6 +161,17 @@ def _create(node: Node, vmids: Iterable[int]) -> None:
 def _wait_for_usage(node: Node, count: int, status: str) -> None:
     known = _KNOWN.format(status)
     wait_for(lambda: int(node.python(known)) >= count, timeout=SECONDS, period=2, what="the guests' usage")
+
+
+def _wait_for_health(lab: Lab) -> None:
+    """The first reports after a boot are large."""
+    wait_for(
+        lambda: lab.nodes[0].read_file("/etc/pve/.version").count('"kv/health"') == len(lab.nodes),
+        timeout=SECONDS,
+        period=2,
+        what="the first health reports",
+    )
+    time.sleep(MINUTE / 4)
 
 
 def _cpu_per_minute(lab: Lab) -> float:

@@ -256,7 +256,7 @@ describe("the state that every page shows", () => {
     stream().breakOff();
     asked.length = 0;
     await pass(3000);
-    expect(asked.sort()).toEqual(["resources", "status", "tasks"]);
+    expect(asked.sort()).toEqual(["resources?known=none", "status", "tasks"]);
   });
 
   it("is read every 30 s also by somebody who may not know of the members' state", async () => {
