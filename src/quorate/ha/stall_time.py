@@ -52,7 +52,7 @@ def query_stall(host: Host) -> Stall:
 
 def exchange_seconds(cfs: Cfs) -> float:
     """Return what the cluster's size adds to `read_stall_time`. Raises CfsError."""
-    return exchange_ms(len(cfs.members().nodes), file_count(cfs.root)) / 1000
+    return exchange_ms(len(cfs.members().nodes), files) / 1000 if (files := file_count(cfs.root)) else 0.0
 
 
 def _parse_stall(find: Callable[[str], object], sync_timeout_ms: int | None = None) -> Stall:
