@@ -15,6 +15,7 @@ from quorate.config.replication import Job, remove_job
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.confirmations import remove_if_unused
 from quorate.guests.core.replicas.entries import digest_of, layout_of
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import editing, find_job, job_to, jobs_of
@@ -274,6 +275,7 @@ class Runner:
         forget_left(host.cfs, job.guest, job.target)
         self.remove_data(host, job.id, state.method, peer)
         forget_released(host, job.guest, job.target)
+        remove_if_unused(host.cfs, host.node, job.id)
         with editing(host) as file:
             current = find_job(host.cfs, job.id)
             if current is not None and current.remove_job:

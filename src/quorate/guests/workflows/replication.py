@@ -15,6 +15,7 @@ from quorate.config.guest import path_of
 from quorate.config.replication import Job, has_section
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.confirmations import remove_if_unused
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import find_job, local_jobs, read_file, read_jobs
 from quorate.guests.core.replicas.lock import guest_lock
@@ -196,6 +197,7 @@ def tidy(host: Host) -> None:
             if "job" in values and not has_section(file, values["job"]):
                 _clean_up_after(host, int(key), values["job"], values.get("method"))
     keep_only(host.settings, lambda: _jobs_with_state(host))
+    remove_if_unused(host.cfs, host.node)
     for vmid in marked_guests(host.settings):
         if vmid in guests and guests[vmid].node == host.node:
             try:

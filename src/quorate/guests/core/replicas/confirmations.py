@@ -41,6 +41,12 @@ def add_confirmations(cfs: Cfs, source: str, new: Mapping[str, Confirmation]) ->
     cfs.write(_path(source), content.encode() + b"\n")
 
 
+def remove_if_unused(cfs: Cfs, source: str, ending: str = "") -> None:
+    """Delete the file of a node that has no job, or only the one that is ``ending``."""
+    if cfs.exists(_path(source)) and all(job.source != source or job.id == ending for job in read_jobs(cfs)):
+        cfs.remove(_path(source))
+
+
 @lru_cache(maxsize=64)
 def _parse(content: bytes) -> Mapping[str, Confirmation]:
     """Cached because HA asks for each guest."""
