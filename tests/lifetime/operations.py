@@ -214,7 +214,8 @@ def _recover(seen, storage, target):
     """A disaster recovery that leaves the guest missing breaks rule 2."""
     return (
         f"{_back_up(seen, 'stop', target)} --cluster-config 1 && $g destroy $id"
-        f" && pvesm restore-cluster {target} --vmid $id --unconfirmed 1 --target-storage {storage}"
+        f" && pvesm restore-cluster {target} --cluster lab --vmid $id --unconfirmed 1"
+        f" --target-storage {storage}"
     )
 
 
