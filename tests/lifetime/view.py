@@ -76,7 +76,11 @@ class View:
                     resources[vmid].get("state", "started") if vmid in resources else "",
                     self.manager.get("service_status", {}).get(sid_of(vmid), {}),
                     jobs.get(f"{vmid}-0", {}),
-                    {each[1]: json.loads(files[each[0]]) for each in records if each and files[each[0]]},
+                    {
+                        each[1]: _with_confirmation(json.loads(files[each[0]]), files)
+                        for each in records
+                        if each and files[each[0]]
+                    },
                 )
 
     def identities(self):
@@ -144,3 +148,11 @@ def sid_of(vmid):
 def _sections(text):
     found = re.findall(r"^\w+: *(\S+)((?:\n[ \t].*)*)", text, re.M)
     return {name: dict(re.findall(r"^\s+(\w+) ?(.*)", body, re.M)) for name, body in found}
+
+
+def _with_confirmation(record, files):
+    """Return a replica's record with the time at which its unchanged guest was last confirmed."""
+    lists = (json.loads(text)["jobs"] for path, text in files.items() if path.endswith("/confirmed") and text)
+    entries = (jobs[record["job"]] for jobs in lists if record["job"] in jobs)
+    times = [time for recorded, time in entries if recorded == record["time"]]
+    return {**record, "time": max([record["time"], *times])}
