@@ -60,6 +60,12 @@ sys.path.insert(0, "{_LIBRARY}")
 from backup_server.client import main
 main()
 """
+_SERVICE = f"""[Service]
+WorkingDirectory={_LIBRARY}
+ExecStart=python3 -m backup_server.server {ROOT} 8007
+[Install]
+WantedBy=multi-user.target
+"""
 _RELAY_PORT, _NETWORK = 18007, 0x40000000
 
 
@@ -119,8 +125,8 @@ def start_stand_in(host: Node) -> BackupServer:
     fingerprint = fingerprint_of(host.read_file(f"{ROOT}/cert.pem"))
     server = BackupServer(host, host.name, 8007, "main", "pve@pbs!power", SECRET, fingerprint, "")
     server.configure()
-    argv = ["python3", "-m", "backup_server.server", ROOT, "8007"]
-    host.run(["systemd-run", f"--unit={UNIT}", f"--working-directory={_LIBRARY}", *argv])
+    host.write_file(f"/etc/systemd/system/{UNIT}.service", _SERVICE)
+    host.systemctl("enable", "--now", UNIT)
     wait_for(lambda: host.run(["ss", "-Hltn", "sport", "8007"]).stdout, timeout=60, what="the Backup Server")
     return server
 

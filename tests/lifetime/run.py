@@ -118,6 +118,7 @@ def main(argv=None):
             release=options.release,
             ceph=options.ceph,
             confined=options.confined,
+            pbs=options.pbs,
             clone=options.source.resolve(),
         )
     except LabError as error:

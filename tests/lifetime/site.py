@@ -10,6 +10,7 @@ from lab import Lab
 from lab.cluster import form_cluster
 from lab.guests.debian_container import ensure_busybox_template
 from lab.nodes.bmc import add_fence_devices
+from lab.storage.pbs import backup_server
 from lab.storage.shared import share
 from tests.lab.ceph.support_ceph import wait_clean
 from tests.lab.containers.support_running_containers import upload_template
@@ -97,7 +98,7 @@ def free(node, storage):
 
 
 @contextmanager
-def prepared_lab(kernel, *, ceph=False, confined=False, **options):
+def prepared_lab(kernel, *, ceph=False, confined=False, pbs=False, **options):
     """Yield a cluster of three nodes with the storages of `STORAGES`, which survive power cuts."""
     with ExitStack() as stack:
         directory = Path(
@@ -135,7 +136,14 @@ def prepared_lab(kernel, *, ceph=False, confined=False, **options):
         names = dict.fromkeys([*storages, "shared"])  # that one also holds the backups
         definitions = [table[name] for table in tables for name in names if name in table]
         sh(lab.nodes[0], "; ".join(f"pvesm add {definition}" for definition in definitions))
-        sh(lab.nodes[0], _ADD_REPOSITORY)
+        if pbs:  # the stand-in runs on the last node, so that node's faults are also outages of the server
+            server = stack.enter_context(backup_server(lab.nodes))
+            sh(
+                lab.nodes[0],
+                f"pvesm add pbs repo {server.options()} --encryption-key autogen --incremental 1",
+            )
+        else:
+            sh(lab.nodes[0], _ADD_REPOSITORY)
         if confined:
             sh(lab.nodes[0], "qm confinement enable")
         add_fence_devices(lab.record, lab.nodes[0])

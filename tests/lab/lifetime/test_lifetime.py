@@ -2,6 +2,7 @@
 
 import pytest
 
+from lab.storage import pbs
 from tests.lifetime.admin import BLOCK_STORAGES
 from tests.lifetime.operations import storages_for
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
@@ -101,6 +102,20 @@ restore {id} {storage} repo
 recover {id} {storage} repo
 start {id}
 """
+STEPS_WITH_SERVER_OUTAGE = """
+write 100 scsi0
+backup 100 snapshot repo
+write 100 scsi0
+power-cut n3
+backup 100 snapshot repo
+return n3
+write 100 scsi0
+backup 100 snapshot repo
+write 100 scsi0
+stop 100
+restore 100 dir repo
+start 100
+"""
 STEPS_WITH_DESCRIPTORS = """
 create 100 n1 {storage}
 start 100
@@ -140,15 +155,16 @@ def steps_with_planned_work(player):
     assert player.succeeded["(updates completed)"]
 
 
-def violations(kernel, seed, *, steps=STEPS, ceph=False, confined=False, first=steps_with_repository):
-    directory = ARTIFACTS / f"test-{'ceph' if ceph else kernel}-{seed}{'-confined' * confined}"
-    print(f"./dev lifetime --kernel {kernel} --seed {seed}" + " --ceph" * ceph + " --confined" * confined)
+def violations(kernel, seed, *, steps=STEPS, first=steps_with_repository, **switches):
+    names = [name for name, is_on in switches.items() if is_on]
+    directory = ARTIFACTS / "-".join(["test", kernel, str(seed), *names])
+    print(" --".join([f"./dev lifetime --kernel {kernel} --seed {seed}", *names]))
 
     def all_steps(player):
         yield from first(player)
         yield from random_steps(player, seed, count=steps)
 
-    player = run(all_steps, directory, kernel, ceph=ceph, confined=confined)
+    player = run(all_steps, directory, kernel, **switches)
     summarize(player, directory)
     assert player.succeeded["write"]
     assert player.succeeded["(disks read)"]
@@ -174,6 +190,16 @@ def test_random_admin_breaks_no_rule_on_block_storage(kernel):
 @pytest.mark.timeout(2 * 3600)
 def test_random_admin_breaks_no_rule_on_ceph():
     assert violations("shared", seed_of_run(1), steps=2 * STEPS if FRESH else STEPS, ceph=True) == []
+
+
+@pytest.mark.long
+def test_random_admin_breaks_no_rule_with_a_backup_server():
+    def first(player):
+        yield from steps_with_repository(player)
+        yield from parse_steps(STEPS_WITH_SERVER_OUTAGE)
+        assert dict(player.failed) == ({} if pbs.REAL else {"backup": 1})
+
+    assert violations("shared", seed_of_run(5), first=first, pbs=True) == []
 
 
 @pytest.mark.long
