@@ -46,6 +46,8 @@ class Request(NamedTuple):
     max_loss: int | None = None
     nodes: Sequence[str] = ()
     backup: str | None = None
+    failover: bool = True
+    """False leaves replication and HA as they are."""
 
 
 class Step(NamedTuple):
@@ -71,7 +73,7 @@ def make_plan(host: Host, request: Request) -> Plan:
     wait_until(lambda: _are_storages_active(Snapshot(host), request), STATUS_SECONDS, 1.0, host.clock)
     snapshot, plan = Snapshot(host), Plan(sessions=Sessions(host))
     targets, manager = Targets(snapshot, request.vmids), snapshot.preview.view.manager
-    if manager is not None and manager.disarm is not None:
+    if request.failover and manager is not None and manager.disarm is not None:
         plan.blockers.append("HA is disarmed: see 'ha-manager crm-command arm-ha'")
     plan.blockers += [
         f"guest {vmid} does not exist" for vmid in request.vmids if vmid not in snapshot.state.guests
@@ -89,8 +91,9 @@ def make_plan(host: Host, request: Request) -> Plan:
 
 def _are_storages_active(snapshot: Snapshot, request: Request) -> bool:
     names = {request.backup or ""}
-    with suppress(FileNotFoundError):
-        names.update(*map(snapshot.storages_of, {*request.vmids} & snapshot.state.guests.keys()))
+    if request.failover:
+        with suppress(FileNotFoundError):
+            names.update(*map(snapshot.storages_of, {*request.vmids} & snapshot.state.guests.keys()))
     return not any(
         snapshot.storage_problem(node, name)
         for name in names & snapshot.state.storages.keys()
@@ -118,11 +121,19 @@ class _GuestPlanner:
         if self._guest.is_template:
             self.block("it is a template, which cannot be started")
             return
-        self._plan.blockers += self._targets.node_blockers(node)
-        if not self._snapshot.online.get(node):
+        is_online = self._snapshot.online.get(node)
+        if self._request.failover or not is_online:
+            self._plan.blockers += self._targets.node_blockers(node)
+        if not is_online:
             return
         if lock := self._snapshot.config(self._vmid).get("lock"):
             self.block(f"it is locked ({lock})")
+        nodes = self._plan_failover(node) if self._request.failover else []
+        if self._request.backup is not None:
+            self._plan_backup(self._request.backup, nodes)
+
+    def _plan_failover(self, node: str) -> list[str]:
+        """Return the nodes that can take the guest over."""
         self._check_votes(node)
         volumes = self._volumes()
         if nodes := self._choose_nodes(volumes):
@@ -136,8 +147,7 @@ class _GuestPlanner:
             self._plan_rule(sorted({node, *self._request.nodes}))
         elif nodes and self._snapshot.preview.view.proxmox:
             self._plan_rule_for_proxmox({node, *nodes}, has_volumes=bool(volumes))
-        if self._request.backup is not None:
-            self._plan_backup(self._request.backup, nodes)
+        return nodes
 
     def block(self, reason: str) -> None:
         self._plan.blockers.append(f"{self._sid}: {reason}")

@@ -42,7 +42,7 @@ def protect(host: Host, request: Request, plan: Plan) -> None:
     wait_until(has_settled, SETTLE_SECONDS if plan.steps else 0, 1.0, host.clock)
     for vmid, (failover, backup) in results.items():
         host.out.line(f"\n{describe(f'guest {vmid}', failover.to_api(), backup.to_api())}")
-        if failover.state == "none" and vmid not in failed:
+        if request.failover and failover.state == "none" and vmid not in failed:
             host.out.line("  It is stopped; HA protects it from its next start.")
     for note in plan.notes:
         host.out.line(f"note: {note}")
@@ -54,5 +54,7 @@ def protect(host: Host, request: Request, plan: Plan) -> None:
 
 def _holds(result: Assessment, request: Request) -> bool:
     """A node of 0.4 cannot confirm the start; the printed answer says so."""
-    is_set_up = result.failover.state in ("ok", "none") or not result.failover.is_checkable
+    is_set_up = (
+        not request.failover or result.failover.state in ("ok", "none") or not result.failover.is_checkable
+    )
     return is_set_up and (request.backup is None or result.backup.is_ok_on(request.backup))

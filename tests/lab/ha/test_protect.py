@@ -262,6 +262,16 @@ def test_unprotect_removes_only_what_protect_has_created(nodes):
     assert [protection(n1, 100)[key]["state"] for key in ("failover", "backup")] == ["none", "none"]
 
 
+def test_guest_that_cannot_fail_over_gets_backups_alone(nodes):
+    n1, command = nodes[0], "ha-manager protect 103 --backup shared"
+    sh(n1, "qm create 103 --memory 32 --scsi0 local:0.01,replicate=0")
+    assert "replicate=0" in sh(n1, command, fails=True)
+    assert "excludes 'nodes'" in sh(n1, f"{command} --failover 0 --nodes n2", fails=True)
+    assert "HA protects" not in sh(n1, f"{command} --failover 0")
+    assert [protection(n1, 103)[key]["state"] for key in ("failover", "backup")] == ["none", "ok"]
+    assert "no longer backed up" in sh(n1, "ha-manager unprotect 103; qm destroy 103")
+
+
 def test_unprotect_keeps_the_replica_of_a_guest_whose_node_is_down(nodes):
     n1, n2, _ = nodes
     sh(n1, "ha-manager protect 100 --nodes n2 --max-loss 5m")

@@ -117,3 +117,23 @@ def test_protect_is_offered_only_for_a_dry_run_without_blockers(visitor, page):
     with page.expect_request(lambda request: request.method == "POST") as sent:
         dialog.get_by_role("button", name="Protect").click()
     assert sent.value.post_data == "vmids=100&nodes=n3"
+
+
+def test_protect_offers_backups_alone_if_a_failover_is_impossible(visitor, page):
+    none = {"state": "none", "text": "no"}
+    visitor.answer("/nodes/n1/qemu/100/rrddata?*", [])
+    visitor.answer("/nodes/n1/qemu/100/config?*", {})
+    visitor.answer("/nodes/n1/storage?*", [{"storage": "nas", "shared": 1}])
+    visitor.answer("/cluster/protection/100", {"failover": none, "backup": none})
+    visitor.answer("/cluster/ha/protect?*", {"blockers": ["no majority"], "steps": [], "notes": []})
+    visitor.answer("/cluster/ha/protect?*failover=0*", {"blockers": [], "steps": ["back it up"], "notes": []})
+    visitor.open("guest/qemu/100")
+    dialog = open_dialog(page, "Protect")
+    dialog.get_by_role("button", name="Set up only backups").click()
+    expect(dialog.get_by_role("button", name="Protect")).to_be_disabled()
+    fill(dialog, {"Back up to": ["nas"]})
+    expect(dialog.get_by_role("list", name="Planned steps")).to_have_text("back it up")
+    look_at(visitor, "health-backups-alone")
+    with page.expect_request(lambda request: request.method == "POST") as sent:
+        dialog.get_by_role("button", name="Protect").click()
+    assert sent.value.post_data == "vmids=100&failover=0&backup=nas"

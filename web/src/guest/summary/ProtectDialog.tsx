@@ -1,6 +1,6 @@
 /* `ha-manager protect` as a dialog. It shows the dry run of what is entered, and submits only that. */
 
-import { Alert, List, ListItem, Spinner } from "@patternfly/react-core";
+import { Alert, Button, List, ListItem, Spinner } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import { change } from "../../api/client";
@@ -14,7 +14,7 @@ import { guestLabel } from "../../logic/bulk";
 import { age } from "../../logic/format";
 import { kindOf, nounOf } from "../../logic/guest";
 import { Failure } from "../../shared/Failure";
-import { ChoiceField, ManyField } from "../../shared/fields";
+import { CheckField, ChoiceField, ManyField } from "../../shared/fields";
 import { FormDialog } from "../../shared/FormDialog";
 import { Columns } from "../../shared/forms/layout";
 
@@ -27,28 +27,31 @@ export function ProtectDialog({ guest, presentLoss, onClose }: { guest: Resource
   const [maxLoss, setMaxLoss] = useState("");
   const [nodes, setNodes] = useState<ReadonlySet<string>>(new Set());
   const [backup, setBackup] = useState("");
+  const [failover, setFailover] = useState(true);
   const mayAddJob = rights.on("/", "Sys.Modify");
   const storages = usePolled(mayAddJob ? "/nodes/{node}/storage" : null, { node: guest.node ?? "", enabled: true, content: "backup" });
   const offered = (storages.data ?? []).filter(({ storage }) => rights.on(`/storage/${storage}`, "Datastore.Allocate"));
-  const request = { vmids: String(guest.vmid), "max-loss": maxLoss || undefined, nodes: [...nodes].sort().join(",") || undefined, backup: backup || undefined };
-  const plan = usePolled("/cluster/ha/protect", request);
+  const options = failover ? { "max-loss": maxLoss || undefined, nodes: [...nodes].sort().join(",") || undefined } : { failover: false };
+  const request = { vmids: String(guest.vmid), ...options, backup: backup || undefined };
+  const isComplete = failover || backup !== "";
+  const plan = usePolled(isComplete ? "/cluster/ha/protect" : null, request);
   const protect = async (): Promise<undefined> => {
     tasks.open(await change("POST", "/cluster/ha/protect", request));
   };
   return (
     <FormDialog
       title={`Protect ${nounOf(kindOf(guest))} ${guestLabel(guest)}`}
-      description="HA restarts it on another node when its own fails. Local disks are replicated for that."
       size="medium"
       submitLabel="Protect"
-      canSubmit={!plan.failure && plan.data?.blockers.length === 0 && plan.data.steps.length > 0}
+      canSubmit={isComplete && !plan.failure && plan.data?.blockers.length === 0 && plan.data.steps.length > 0}
       onSubmit={() => renewing(plan, protect)}
       onClose={onClose}
     >
       {() => (
         <>
+          <CheckField label="Restart it on another node if its own fails" hint="This adds it to HA, and replicates its local disks." value={failover} onChange={setFailover} />
           <Columns>
-            <ChoiceField label="Maximum data loss" hint="Of writes to local disks." value={maxLoss} onChange={setMaxLoss} choices={[["", presentLoss ? `Unchanged (${age(presentLoss)})` : "Default (1 minute)"], ...LOSSES]} />
+            {failover && <ChoiceField label="Maximum data loss" hint="Of writes to local disks." value={maxLoss} onChange={setMaxLoss} choices={[["", presentLoss ? `Unchanged (${age(presentLoss)})` : "Default (1 minute)"], ...LOSSES]} />}
             {mayAddJob && (
               <ChoiceField
                 label="Back up to"
@@ -59,13 +62,14 @@ export function ProtectDialog({ guest, presentLoss, onClose }: { guest: Resource
               />
             )}
           </Columns>
-          {others.length > 1 && <ManyField label="Failover nodes" hint="Select none for an automatic choice." value={nodes} onChange={setNodes} choices={others} />}
+          {failover && others.length > 1 && <ManyField label="Failover nodes" hint="Select none for an automatic choice." value={nodes} onChange={setNodes} choices={others} />}
           <div className="q-stack" aria-live="polite">
             <Failure failure={plan.failure} title="The dry run failed" />
-            {plan.data ? <Plan {...plan.data} /> : !plan.failure && <Spinner size="lg" aria-label="Checking what is needed" />}
-            {plan.data && plan.data.blockers.length > 0 && mayAddJob && (
+            {!isComplete && <p>Choose a storage for the backups.</p>}
+            {isComplete && (plan.data ? <Plan {...plan.data} /> : !plan.failure && <Spinner size="lg" aria-label="Checking what is needed" />)}
+            {failover && plan.data && plan.data.blockers.length > 0 && mayAddJob && (
               <p>
-                Backups work without a failover. <a href="#/datacenter/backup" className="q-inline-link" onClick={onClose}>Add a backup job</a> for it meanwhile.
+                Backups work without a failover. <Button variant="link" isInline onClick={() => setFailover(false)}>Set up only backups</Button>
               </p>
             )}
           </div>

@@ -36,7 +36,7 @@ export function Protection({ guest, answers }: { guest: Resource; answers: Polle
   };
   const buttons = rights.on("/", "Sys.Console") && rights.on(`/vms/${vmid}`, "VM.Replicate") && (
     <>
-      {current && current.failover.state !== "none" && <Button variant="link" size="sm" onClick={() => open("unprotect")}>Unprotect</Button>}
+      {current && (current.failover.state !== "none" || current.backup.state !== "none") && <Button variant="link" size="sm" onClick={() => open("unprotect")}>Unprotect</Button>}
       <Button variant="secondary" size="sm" onClick={() => open("protect")}>Protect</Button>
     </>
   );

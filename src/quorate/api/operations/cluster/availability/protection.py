@@ -88,9 +88,10 @@ def _protect(ctx: Context, **values: Any) -> str:
     host, request = host_of(ctx), _request(ctx, **values)
     plan = _make_plan(host, request)
     if plan.blockers:
-        raise ApiError(
-            500, "\n".join(["nothing was changed, because:", *(f"- {each}" for each in plan.blockers)])
-        )
+        lines = ["nothing was changed, because:", *(f"- {each}" for each in plan.blockers)]
+        if request.failover and request.backup is not None:
+            lines.append("To set up only the backups, use '--failover 0'.")
+        raise ApiError(500, "\n".join(lines))
     task_id = str(request.vmids[0]) if len(request.vmids) == 1 else ""
     return str(
         start_worker("haprotect", task_id, ctx.user, lambda _: protect(host, request, plan), ctx.settings)
@@ -112,12 +113,17 @@ def _request(
     max_loss: str | None = None,
     nodes: Sequence[str] = (),
     backup: str | None = None,
+    failover: bool = True,
 ) -> Request:
     """Check the values, and the privileges that creating each job by hand would need."""
     from quorate.protection.planner import Request
 
     if not vmids:
         raise ApiError(400, VERIFICATION_FAILED, {"vmids": "name at least one guest"})
+    if not failover and (backup is None or nodes or max_loss is not None):
+        raise ApiError(
+            400, VERIFICATION_FAILED, {"failover": "0 needs 'backup', and excludes 'nodes' and 'max-loss'"}
+        )
     for vmid in vmids:
         require(ctx, f"/vms/{vmid}", "VM.Audit")
         require(ctx, f"/vms/{vmid}", "VM.Replicate")
@@ -129,7 +135,7 @@ def _request(
             raise ValueError(f"must be at least {MIN_MAX_LOSS}s; only shared storage loses nothing")
     except ValueError as err:
         raise ApiError(400, VERIFICATION_FAILED, {"max-loss": str(err)}) from err
-    return Request(sorted({*map(int, vmids)}), seconds, sorted({*nodes}), backup)
+    return Request(sorted({*map(int, vmids)}), seconds, sorted({*nodes}), backup, failover)
 
 
 def _require_backup(ctx: Context, storage: str) -> None:
@@ -204,6 +210,11 @@ _OPTIONS: Final[Parameters] = {
     ),
     "backup": String(
         description="Back up to this storage, now and every night.", format="pve-storage-id", optional=True
+    ),
+    "failover": Boolean(
+        description="Set up replication and HA. With 0, only the backups are set up.",
+        default=True,
+        optional=True,
     ),
 }
 _CHANGE: Final = Check("/", ("Sys.Console",))
