@@ -46,7 +46,7 @@ def test_help_leads_to_the_tab_s_section_and_the_manual_is_searched(lab, log_in)
         page.get_by_role("link", name="Help").click()
     manual = opened.value
     expect(manual.get_by_role("heading", level=1)).to_contain_text("Update the cluster")
-    manual.get_by_role("searchbox").fill("undo")
+    manual.get_by_role("searchbox").fill("undo: a mistake")
     manual.keyboard.press("Enter")
     expect(manual.get_by_role("article").first).to_contain_text("Undo", timeout=120_000)
 
