@@ -100,7 +100,7 @@ def _identities(conf: CorosyncConf) -> set[tuple[str | None, str]]:
 def removed_text(node: str, version: int) -> str:
     return (
         f"'{node}' was removed from the cluster: version {version} of corosync.conf does not list it. To use"
-        " this node again install it anew, or let it join with 'pvecm add MEMBER --force' if it has no guests"
+        " this node again reinstall it, or let it join with 'pvecm add MEMBER --force' if it has no guests"
     )
 
 

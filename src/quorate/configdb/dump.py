@@ -231,7 +231,7 @@ def _statements(path: Path) -> Iterator[str]:
                 yield statement
                 pending = b""
         if pending.strip():
-            raise DumpError(f"'{path}' breaks off in the middle of a statement")
+            raise DumpError(f"'{path}' ends in the middle of a statement")
 
 
 def _readable(match: re.Match[bytes]) -> bytes:

@@ -149,7 +149,7 @@ class Kind(Enum):
     STALE_HOST_KEY = (
         _WARNING,
         "a node has another SSH host key than the cluster knows",
-        "It was probably installed anew. Migrations, consoles and replication to it fail until then.",
+        "It was probably reinstalled. Migrations, consoles and replication to it fail until then.",
     )
     SSH_REFUSED = (
         _WARNING,

@@ -264,7 +264,7 @@ class _Supervisor:
             # Blocked signals stay blocked, those that wait are delivered to the next image.
             os.execve(sys.executable, _argv(), {**os.environ, _STATE: json.dumps(state)})
         except OSError as err:
-            _log.error("unable to execute '%s' anew: %s", sys.executable, err.strerror)
+            _log.error("unable to execute '%s' again: %s", sys.executable, err.strerror)
             self._socket.set_inheritable(False)
 
 

@@ -96,7 +96,7 @@ function Words({ failure, isLoad, isAlone }: { failure: Error; isLoad: boolean; 
       {isLoad && !isAlone && (
         <p>
           The node does not answer, or its programs were upgraded since this page was opened. If need be the whole page is
-          loaded anew.
+          reloaded.
         </p>
       )}
       {isAlone && <p>The node still does not answer. Meanwhile you can open the page of another node.</p>}

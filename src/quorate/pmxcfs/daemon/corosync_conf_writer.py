@@ -234,7 +234,7 @@ class Propagator:
         try:
             return read_host_copy(self._path)
         except OSError as error:
-            self._log.warning("cannot read %s: %s; writing it anew", self._path, error.strerror)
+            self._log.warning("cannot read %s: %s; rewriting it", self._path, error.strerror)
             return None
 
     def _write(self, text: bytes) -> None:

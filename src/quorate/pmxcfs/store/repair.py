@@ -135,7 +135,7 @@ def _examine(connection: sqlite3.Connection, database: Path | None = None) -> Ex
 
 
 def _shape_faults(shape: Shape) -> list[Fault]:
-    remedy = "the table is made anew with the same rows" if shape.rebuildable else ""
+    remedy = "the table is recreated with the same rows" if shape.rebuildable else ""
     faults = [Fault(Code.SCHEMA, text, remedy) for text in shape.differences]
     if shape.missing and shape.others:
         faults.append(Fault(Code.SCHEMA, "this is a database of something else", ""))
