@@ -13,6 +13,7 @@ from tests.lab.ha.support_health import sh
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE, SERVICE_RESTART
 from tests.lab.web.support_web import Person, browser_in
 from tests.support.cluster.doctor_advice import follow_advice
+from tests.support.web.guest_tasks import look_at
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -217,13 +218,13 @@ def test_change_is_reverted_in_the_browser(lab, tmp_path):
         page.get_by_role("tab", name="History").click()
         page.get_by_role("row").filter(has_text="PUT").get_by_role("button").click()
         expect(dialog := page.get_by_role("dialog")).to_contain_text("+cores: 4")
-        assert admin.barriers() == []
-        admin.picture("history")
+        look_at(admin, "history-change")
         dialog.get_by_role("button", name="Preview revert").click()
         expect(dialog).to_contain_text("+cores: 2")
         assert "cores: 4" in sh(n1, "qm config 500")
         dialog.get_by_role("button", name="Revert", exact=True).click()
         expect(page.get_by_role("row").filter(has_text="history/revert")).to_be_visible()
+        look_at(admin, "history")
     assert "cores: 2" in sh(n1, "qm config 500")
 
 

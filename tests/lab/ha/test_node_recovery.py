@@ -15,6 +15,7 @@ from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import sh
 from tests.lab.replication.support_replication import wait_for_replica
 from tests.lab.web.support_web import Person, browser_in
+from tests.support.web.guest_tasks import look_at
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
 
@@ -177,7 +178,7 @@ def test_guide_and_web_interface(lab, allow_warnings, tmp_path):
         admin.page.get_by_role("button", name="Recover guests").click()
         admin.page.get_by_label("Only show the plan").uncheck()
         expect(admin.page.get_by_role("button", name="Recover", exact=True)).to_be_disabled()
-        assert admin.barriers() == []
+        look_at(admin, "node-recover")
         admin.page.get_by_label("Only show the plan").check()
         admin.page.get_by_role("button", name="Show plan").click()
         expect(admin.page.get_by_role("dialog")).to_contain_text("2 of 3 guest(s)", timeout=180_000)

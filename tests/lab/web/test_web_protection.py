@@ -1,7 +1,4 @@
-"""From red to green in a browser, on three real nodes. The tests run in order.
-
-The picture ``first-screen`` is the README's docs/web-interface.png.
-"""
+"""From red to green in a browser, on three real nodes. The tests run in order."""
 
 import pytest
 from playwright.sync_api import expect
@@ -133,8 +130,6 @@ def test_target_shows_that_it_cannot_deliver_and_then_its_delivery(lab, log_in):
     person.go("datacenter/summary")
     expect(page.get_by_role("link", name="1 protected")).to_be_visible()
     expect(finding(page, "Open notifications")).to_have_count(0)
-    page.set_viewport_size({"width": 1440, "height": 900})
-    person.picture("first-screen")
 
 
 def test_failed_job_shows_its_result_and_unprotect_removes_what_protect_added(lab, log_in):

@@ -6,7 +6,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.web.web_forms import fill, open_dialog, submit, table_row
+from tests.real.web.web_forms import fill, look_at, open_dialog, submit, table_row
 from tests.support.directories import openid_provider
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -58,5 +58,6 @@ def test_admin_tests_a_login_and_stays_logged_in(host, visitor):
         result = page.get_by_role("dialog", name="Result of the login test")
         for text in ("ben@trial would log in", "group 'no good' is ignored", "ben@example.test"):
             expect(result).to_contain_text(text)
+        look_at(visitor, "openid-login-test")
         result.get_by_role("button", name="Close").last.click()
         expect(page.get_by_role("button", name="root@pam")).to_be_visible()

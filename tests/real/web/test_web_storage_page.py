@@ -302,3 +302,28 @@ def test_storages_are_added_and_edited(visitor, data):
     page.get_by_role("tab", name="Images to import").click()
     expect(page.get_by_text("There are none on this storage.")).to_be_visible()
     assert "dir: more\n" in (host.settings.mountpoint / "storage.cfg").read_text()
+
+
+def test_share_is_relocated_and_its_replacement_accepted(host, visitor, data):
+    share = {"storage": "data", "type": "nfs", "content": "images", "shared": 1}
+    state = {
+        "enabled": 1,
+        "active": 0,
+        "total": 0,
+        "used": 0,
+        "avail": 0,
+        "reason": "see 'pvesm accept data'",
+    }
+    visitor.answer("/storage", [share | {"server": "old", "export": "/vms"}])
+    visitor.answer(f"/nodes/{host.node}/storage/data/status", share | state)
+    page = visit(visitor)
+    for button, action, fields, sent in (
+        ("Relocate", "Relocate", {"Server": "new"}, "server=new&force=0"),
+        ("Accept replacement", "Accept", {}, ""),
+    ):
+        visitor.answer(path := f"/nodes/{host.node}/storage/data/{action.lower()}", None)
+        fill(dialog := open_dialog(page, button), fields)
+        check_view(visitor, f"storage-{action.lower()}")
+        with page.expect_request(f"**{path}") as request:
+            submit(dialog, action)
+        assert (request.value.post_data or "") == sent
