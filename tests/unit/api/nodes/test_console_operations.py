@@ -91,7 +91,7 @@ def test_commands(world: AccessWorld, started: list[list[str]]) -> None:
     world.call(OPEN, node="n2", cmd="upgrade")
     assert started[0] == ["/usr/bin/apt-get", "dist-upgrade"]
     assert started[1][-4:] == ["root@10.0.0.2", "--", "/usr/bin/apt-get", "dist-upgrade"]
-    with pytest.raises(ApiError, match="Ceph is not supported") as refused:
+    with pytest.raises(ApiError, match="pveceph install") as refused:
         world.call(OPEN, node="n1", cmd="ceph_install")
     assert refused.value.status == 501
     for wrong in ({"cmd": "sh"}, {"cmd_opts": "-c\0id"}, {"cmd": "upgrade", "cmd_opts": "--force-yes"}):
