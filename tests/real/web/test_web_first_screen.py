@@ -81,6 +81,7 @@ def test_first_screen_sums_up_the_cluster(visitor):
     expect(show(visitor, [overdue(105)])).to_contain_text("VM 105 (build)")
     for text in ("10 of 10 running", "9 protected", "CPU: 22.0", "3 of 3 votes present"):
         expect(page.get_by_role("main")).to_contain_text(text)
+    expect(page.get_by_role("grid", name="Guests")).to_be_visible()
     page.set_viewport_size({"width": 1440, "height": 900})
     visitor.picture("first-screen")
 

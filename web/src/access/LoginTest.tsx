@@ -43,7 +43,7 @@ export function LoginTestResult(): ReactElement | null {
   return (
     <Modal isOpen variant="medium" onClose={close} aria-labelledby="login-test-title">
       <ModalHeader title="Result of the login test" labelId="login-test-title" />
-      <ModalBody tabIndex={0}>
+      <ModalBody tabIndex={0} className="q-stack">
         <Failure failure={failure} title="The test failed" />
         {report?.error !== undefined && <Alert isInline variant="danger" title={`The login would fail: ${report.error}`} />}
         {report && report.error === undefined && <Alert isInline variant="success" title={`${report.userid ?? ""} would log in, with ${report.groups.length > 0 ? `the groups ${report.groups.join(", ")}` : "no groups"}`} />}

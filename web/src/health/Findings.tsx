@@ -74,7 +74,7 @@ function GroupRow({ group, guests, row }: { group: FindingGroup; guests: Guests;
             {shown === 0 && <p className="q-subtle q-one-line">{group.slice(0, STEP).map(({ subject }) => subjectLabel(subject, guests)).join(", ")}</p>}
           </div>
           <Button variant="link" isInline aria-expanded={shown > 0} onClick={() => setShown(shown > 0 ? 0 : STEP)}>
-            Guests
+            List the guests
           </Button>
         </div>
         {shown > 0 && <ul className="q-findings q-finding-details">{group.slice(0, shown).map(row)}</ul>}
