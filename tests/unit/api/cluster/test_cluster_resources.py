@@ -13,7 +13,7 @@ from quorate.access.directory import Directory
 from quorate.api.http.protocol import plain, success
 from quorate.api.operations.cluster.resources import ResourceLists
 from quorate.base.settings import Settings
-from quorate.cfs.client import CfsUnavailableError
+from quorate.cfs.client import CfsUnavailableError, Guest
 from quorate.cfs.state import ClusterState
 from tests.unit.api.cluster_world import World
 
@@ -125,6 +125,14 @@ def test_guests(lists: ResourceLists) -> None:
         "lock": "backup",
         "pool": "dev",
     }
+
+
+def test_guest_of_an_offline_node_is_unknown_whatever_that_last_reported(world, lists):
+    assert _of(lists, kind="vm")["qemu/100"]["status"] == "running"
+    world.found[100] = Guest("n3", "qemu")
+    world.vmlist += 1
+    guest = _of(lists, kind="vm")["qemu/100"]
+    assert (guest["status"], guest["maxmem"], guest.keys() & {"cpu", "uptime"}) == ("unknown", 2000, set())
 
 
 def test_quotes_in_a_guests_file_mean_nothing(world: World, lists: ResourceLists) -> None:

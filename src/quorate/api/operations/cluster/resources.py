@@ -40,7 +40,7 @@ _NODE_USAGE: Final = {
 }
 """Field -> column of the usage that a node publishes."""
 _CAPACITY: Final = ("maxcpu", "maxmem", "maxdisk")
-"""Fields that are reported even for an offline node."""
+"""Fields that are reported even for an offline node, and for its guests."""
 _GUEST_USAGE: Final = {
     name: name
     for name in (
@@ -91,6 +91,9 @@ def guest_entry(state: State, vmid: int, pool: str | None) -> Entry:
     """Return a guest's entry for ``/cluster/resources`` and pools."""
     guest = state.guests[vmid]
     known = GUEST.known(state.guest_columns(vmid) or ())
+    member = state.members.nodes.get(guest.node)
+    if member is not None and not member.online and guest.node != state.members.nodename:
+        known = {key: known[key] for key in _CAPACITY if key in known}  # its last report outlives a node
     properties = state.properties.get(vmid, {})
     entry: Entry = {"id": f"{guest.kind}/{vmid}", "type": guest.kind, "vmid": vmid, "node": guest.node}
     entry["name"] = state.guest_name(vmid)
