@@ -20,6 +20,7 @@ from quorate.backup.disaster.planner import Choice, Cluster, GuestBackup, find_c
 from quorate.backup.disaster.progress import LOCK, Progress, Stage, read_progress, read_stage, write_progress
 from quorate.backup.disaster.saved_config import CLUSTER_FIREWALL
 from quorate.backup.errors import BackupError
+from quorate.backup.status import record_success
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.guest_records.backup_status import change_periods, read_periods
 from quorate.cfs.guest_records.identity import after_restore, ensure_identity, read_cluster_id, read_identity
@@ -190,6 +191,7 @@ def _restore(host: Host, step: Step, backup: GuestBackup, zone_lead: int) -> Non
     after_restore(cfs, vmid, backup.cluster, backup.identity)
     if (identity := ensure_identity(cfs, vmid).guest) == backup.identity:
         change_periods(cfs, vmid, lambda periods: owners.after_restore(periods, backup.time))
+        record_success(cfs, vmid, backup.time, step.volid, host.node)
     else:
         now = progress.started + zone_lead
         change_periods(cfs, vmid, lambda periods: after_recovery(periods, backup, step.backups, now))

@@ -136,6 +136,8 @@ def test_only_a_restore_of_its_own_backup_brings_an_identity_back(tenants, host,
     tenants("POST", VMS, vmid=vmid)
     restore_identity(host, vmid, tmp_path / name, is_new=True)
     assert (read_identity(host.cfs, vmid).guest == stamp.guest) == (vmid == 400 and is_ours)
+    last = status.read_status(host.cfs, vmid).archive
+    assert last == (str(tmp_path / name) if vmid == 400 and is_ours else None)
 
 
 def test_recreated_guest_is_not_part_of_a_drain(tenants, host):

@@ -41,7 +41,9 @@ def _open_terminal(ctx: Context, node: str, cmd: str = LOGIN, cmd_opts: str = ""
         text = f"the command '{cmd}' takes no parameters"
         raise ApiError(400, VERIFICATION_FAILED, {"cmd-opts": text})
     if cmd == CEPH_INSTALL:
-        raise ApiError(501, "this console cannot install Ceph: run 'pveceph install' in a shell (cmd 'login')")
+        raise ApiError(
+            501, "this console cannot install Ceph: run 'pveceph install' in a shell (cmd 'login')"
+        )
     if node == ctx.node:
         argv = local_command(ctx.user, cmd, str(ctx.settings.login_program))
     else:

@@ -12,7 +12,7 @@ from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, Store, read_stamps
 from quorate.backup.errors import BackupError
-from quorate.backup.status import read_status
+from quorate.backup.status import read_status, record_success
 from quorate.backup.stores import AnyBackup, as_backup, repository_of
 from quorate.cfs.guest_records.identity import after_restore, read_identity
 from quorate.guests.core.config.store import ConfigStore
@@ -91,14 +91,23 @@ def store_of(host: Host, volume: str, backup: AnyBackup) -> Store:
     return as_backup(backup).store
 
 
-def restore_identity(host: Host, vmid: int, backup: AnyBackup | None, *, is_new: bool) -> None:
-    """Call after a restore. A replaced guest keeps its identity, and a destroyed one gets it back."""
+def restore_identity(
+    host: Host, vmid: int, backup: AnyBackup | None, *, is_new: bool, volume: str = ""
+) -> None:
+    """Call after a restore. A replaced guest keeps its identity, and a destroyed one gets it back.
+
+    ``volume``: the backup as the request has named it. It becomes the returning guest's last good backup.
+    """
     stamp, name = Stamp(), parse_backup_name(backup.name) if backup else None
     if backup and name and name.vmid == vmid:
         with suppress(BackupError):  # its earlier backups are then kept as a former guest's
             stamp = read_stamps(store_of(host, "", backup), [backup.name])[backup.name] or stamp
     after_restore(host.cfs, vmid, *(stamp if is_new else Stamp()))
     own = (read_identity(host.cfs, vmid) or Stamp()).guest
+    if is_new and backup and name and name.started and own and stamp.guest == own:
+        record_success(
+            host.cfs, vmid, name.time, store_of(host, volume, backup).label(backup.name), host.node
+        )
     if not is_new and name and (name.vmid != vmid or stamp.guest not in ("", own)):
         # None of its backups has another guest's data
         config = ConfigStore(host, vmid, host.cfs.guests_fresh()[vmid].kind).read()

@@ -63,7 +63,7 @@ def start_restore(
             for fd in inherited:
                 os.dup2(fd, 0)
             restore_container(host, number, path, request, authority)
-            restore_identity(host, number, path, is_new=conflict is None)
+            restore_identity(host, number, path, is_new=conflict is None, volume=archive)
             if conflict is None:
                 record_restore(ctx, number, archive)
             then(host, number)

@@ -63,7 +63,7 @@ def start_restore(
             for fd in inherited:
                 os.dup2(fd, 0)
             restore_vm(host, number, path, options, authority)
-            restore_identity(host, number, path, is_new=is_new)
+            restore_identity(host, number, path, is_new=is_new, volume=archive)
             if is_new:
                 record_restore(ctx, number, archive)
             then(host, number)
