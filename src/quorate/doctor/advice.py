@@ -21,6 +21,13 @@ def manual(condition: str, command: str) -> str:
     return f"# {condition}: {command}"
 
 
+def recovery_advice(node: str) -> str:
+    """Return the step that leads from an offline node to running its guests elsewhere."""
+    return manual(
+        "if it stays down, to plan the recovery of its guests", f"pvecm node recover {node} --dry-run"
+    )
+
+
 def advice_lines(commands: Iterable[str], destructive: Iterable[Mapping[str, str]]) -> list[str]:
     """Render advice as the API has it. The destructive commands come last, as shell comments."""
     lines = [*commands]

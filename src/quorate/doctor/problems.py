@@ -124,7 +124,7 @@ class Kind(Enum):
     NODE_OFFLINE = (
         _WARNING,
         "a node is offline",
-        "The cluster works without it, but can bear the loss of fewer nodes.",
+        "The cluster works without it, but tolerates fewer failures. Its guests without HA stay down.",
     )
     QDEVICE_SILENT = (
         _WARNING,
@@ -573,7 +573,10 @@ class Kind(Enum):
     REPLICA_LOST_WRITES = (
         _WARNING,
         "a failover has left writes behind",
-        "The guest continued from an older replica. Its former disk takes space until you delete it.",
+        (
+            "The guest continued from an older replica or a backup."
+            " Its former disk takes space until you delete it with 'pvesm free'."
+        ),
     )
     REPLICATION_CONFIG = (
         _WARNING,

@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
-from quorate.doctor.advice import Destructive, manual
+from quorate.doctor.advice import Destructive, manual, recovery_advice
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
 from quorate.doctor.member_rules import UNKNOWN_KEY, member_troubles, stopped_services
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
@@ -287,7 +287,8 @@ def _offline(facts: Facts) -> Iterator[Trouble]:
             continue  # `_wrong_key` or `_old_configuration` reports the cause
         seen = "answers over SSH" if answer else "does not answer"
         look = "pvecm doctor" if answer else "systemctl status corosync pve-cluster"
-        yield Trouble(Kind.NODE_OFFLINE, f"{name} is not in the membership, and {seen}", (f"{name}# {look}",))
+        commands = (f"{name}# {look}", *([] if answer else [recovery_advice(name)]))
+        yield Trouble(Kind.NODE_OFFLINE, f"{name} is not in the membership, and {seen}", commands)
 
 
 def _links(facts: Facts) -> Iterator[Trouble]:

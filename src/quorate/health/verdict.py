@@ -13,6 +13,7 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.state import State, cluster_state_of
 from quorate.config.availability.ha import resource_id
+from quorate.doctor.advice import recovery_advice
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.doctor.silence import SILENCE_SECONDS as SILENCE_SECONDS, silent_node
 from quorate.health.findings import Finding, merge, to_findings
@@ -126,8 +127,11 @@ class Verdict:
             evidence = f"{self.state.members.nodename} has no quorum; offline: {', '.join(offline) or 'none'}"
             yield self._finding(Trouble(Kind.NO_QUORUM, evidence, ("pvecm doctor",), CLUSTER), offline)
         for node in offline:
-            trouble = Trouble(Kind.NODE_OFFLINE, f"{node} is offline", ("pvecm doctor",), f"node/{node}")
-            yield self._finding(trouble, [node])
+            evidence, advice = f"{node} is offline", ["pvecm doctor"]
+            if count := sum(guest.node == node for guest in self.state.guests.values()):
+                evidence += f", with {count} guest(s)"
+                advice.append(recovery_advice(node))
+            yield self._finding(Trouble(Kind.NODE_OFFLINE, evidence, tuple(advice), f"node/{node}"), [node])
         for node in sorted(self.proxmox & {*self.online}):
             evidence = f"{node} runs Proxmox VE: keep monitoring it as before"
             commands = (f"{node}# pvesr status", f"{node}# pvenode task list --errors")

@@ -74,9 +74,13 @@ class Step:
     starts: bool = False
     error: str = ""
     warnings: Sequence[str] = ()
+    is_choice: bool = False
+    """The ``error`` names an option that would recover the guest."""
 
     def describe(self) -> str:
-        if self.source is None:
+        if self.is_choice:
+            action = f"needs a decision: {self.error}"
+        elif self.source is None:
             action = f"cannot be recovered: {self.error}" if self.error else "is left to HA"
         else:
             verb = "starts on" if self.starts else "stays stopped and moves to"
@@ -128,7 +132,7 @@ def _choose(stranded: Stranded, free: Mapping[str, int], request: Request) -> St
         for each in {each.text: each for each in sources if each.time > best.time}.values()
     ]
     if refusal := _backup_refusal(guest, best, newer, request) or _start_refusal(best, usable, request):
-        return Step(stranded, error=refusal)
+        return Step(stranded, error=refusal, is_choice=True)
     warnings = [*best.warnings, *newer, *([f"it will not start: {best.blocker}"] if best.blocker else [])]
     return Step(stranded, best, starts and not best.is_partial, warnings=warnings)
 
@@ -141,7 +145,7 @@ def _backup_refusal(guest: LocalGuest, best: Source, newer: Sequence[str], reque
             f"{newer[0] if newer else 'its disks on shared storage are newer than its backup'}."
             f" To restore {best.text} anyway, pass '--vmid {guest.vmid} --archive {best.archive}'"
         )
-    return "" if request.from_backup else f"{best.node} has only {best.text}: pass '--from-backup 1'"
+    return "" if request.from_backup else f"there is only {best.text}: pass '--from-backup 1' to restore it"
 
 
 def _start_refusal(best: Source, usable: Sequence[Source], request: Request) -> str:

@@ -33,7 +33,7 @@ def guest(sources, vmid=100, **more):
         ([HELD], BACKUPS, "cannot be recovered: a: offline"),
         ([HELD, OLD], BACKUPS, "pass '--vmid 100 --archive nas:backup/x'"),
         ([REPLICA, OLD], {"archive": OLD.archive}, "starts on b, with a backup; a has newer data"),
-        ([replace(OLD, replaces_shared=True)], BACKUPS, "cannot be recovered: its disks on shared storage"),
+        ([replace(OLD, replaces_shared=True)], BACKUPS, "needs a decision: its disks on shared storage"),
         ([replace(OLD, is_partial=True)], BACKUPS, "stays stopped"),
         ([BLOCKED, OLD], BACKUPS, "would not start on a: no bridge"),
         ([BLOCKED, replace(REPLICA, node="b", time=19)], {}, "or '--target b'"),

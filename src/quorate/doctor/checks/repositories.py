@@ -132,6 +132,8 @@ def _lateness(storage: Storage, state: RepositoryState, now: float) -> str | Non
         schedule = parse_schedule(str(storage.options.get("maintenance", DEFAULT_SCHEDULE)))
     except CalendarError as err:
         return f"'maintenance' is invalid: {err}"
+    if not state.maintained:
+        return "no run is on record"
     if (first := schedule.next_after(state.maintained)) is None:
         return "its schedule has no further event"
     return "two runs are overdue" if (schedule.next_after(first) or first) < now else None
