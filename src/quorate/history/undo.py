@@ -198,8 +198,9 @@ def _require_same_guest(db: Database, revision: Row) -> None:
     vmid = revision["vmid"]
     if vmid is not None and (born := birth(db, vmid)) and born["version"] > revision["version"]:
         raise HistoryError(
-            f"that content of '{revision['path']}' is a former guest's: the ID {vmid} was given to a new one"
-            f" at {moment(born['time'])}"
+            f"that content of '{revision['path']}' is a former guest's: the ID {vmid} was given to a new one,"
+            f" or to one restored from a backup, at {moment(born['time'])}."
+            " Repeat what you need by hand, from 'pvecm history show'"
         )
 
 

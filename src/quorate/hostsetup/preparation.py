@@ -69,10 +69,11 @@ def create_local_storage(host: Host) -> None:
 
 
 def web_interface_notice(host: Host) -> str:
-    """Return the line that says where to log in."""
+    """Return the lines that say where to log in, and where the manual is."""
     address = next(iter(_named_addresses(host)), host.node)
     name = f"[{address}]" if ":" in address else address
-    return f"The web interface is at https://{name}:{API_PORT} (user root, realm PAM)."
+    url = f"https://{name}:{API_PORT}"
+    return f"The web interface is at {url} (user root, realm PAM).\nThe manual is at {url}/manual/."
 
 
 def delegate_container_ids(host: Host) -> None:

@@ -363,7 +363,8 @@ class _GuestPlanner:
             )
             if not storage.options.keys() & {"prune-backups", "maxfiles"}:
                 self._plan.notes.append(
-                    f"storage '{name}' has no retention: see 'pvesm set {name} --prune-backups'"
+                    f"storage '{name}' keeps all backups. To limit them, run for example"
+                    f" 'pvesm set {name} --prune-backups keep-daily=7,keep-weekly=4'"
                 )
         elif Backups(snapshot).answer(guest).is_ok_on(name):
             return

@@ -91,7 +91,10 @@ def _show(settings: Settings, params: dict[str, Any]) -> int:
             )
     else:
         show(LIST, rows, params)
-    return int(any(row[key]["state"] not in ("ok", "none") for row in rows for key in ("failover", "backup")))
+    has_gap = any(row[key]["state"] not in ("ok", "none") for row in rows for key in ("failover", "backup"))
+    if has_gap and not _vmids(params) and params.get("output-format", "text") == "text":
+        print("These are the nodes' last reports. To assess a guest now, run 'ha-manager protection ID'.")
+    return int(has_gap)
 
 
 def _trial_run(settings: Settings, params: dict[str, Any]) -> int:

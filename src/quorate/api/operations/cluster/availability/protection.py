@@ -93,9 +93,12 @@ def _protect(ctx: Context, **values: Any) -> str:
             lines.append("To set up only the backups, use '--failover 0'.")
         raise ApiError(500, "\n".join(lines))
     task_id = str(request.vmids[0]) if len(request.vmids) == 1 else ""
-    return str(
-        start_worker("haprotect", task_id, ctx.user, lambda _: protect(host, request, plan), ctx.settings)
-    )
+
+    def work(_upid: object) -> None:
+        protect(host, request, plan)
+        request_refresh(host.cfs)  # the list of all guests comes from the nodes' reports
+
+    return str(start_worker("haprotect", task_id, ctx.user, work, ctx.settings))
 
 
 def _unprotect(ctx: Context, vmids: Sequence[str]) -> list[str]:
