@@ -3,7 +3,7 @@
 importScripts("lunr.js");
 
 const MAX_RESULTS = 50;
-const pages = new Map();
+const sections = new Map();
 let index;
 
 const weight = (location) => (location.startsWith("guide/") ? 3 : location.startsWith("CHANGELOG") ? 0.5 : 1);
@@ -11,14 +11,16 @@ const weight = (location) => (location.startsWith("guide/") ? 3 : location.start
 async function load() {
   const { config, docs } = await (await fetch("search_index.json")).json();
   lunr.tokenizer.separator = /[\s\-:/=]+/;
+  const titles = new Map(docs.map(({ location, title }) => [location, title]));
   // The entries of whole pages only repeat their sections
   index = lunr((builder) => {
     builder.ref("location");
     builder.field("title", { boost: 3 });
     builder.field("text");
-    for (const page of docs.filter(({ location }) => location.includes("#"))) {
-      pages.set(page.location, page);
-      builder.add(page, { boost: weight(page.location) });
+    for (const { location, title, text } of docs.filter(({ location }) => location.includes("#"))) {
+      const page = titles.get(location.split("#")[0]) ?? title;
+      sections.set(location, { location, title: page === title ? title : `${title} (${page})`, summary: text.slice(0, 200) });
+      builder.add({ location, title, text }, { boost: weight(location) });
     }
   });
   postMessage({ config });
@@ -33,8 +35,7 @@ function search(text) {
   return results
     .sort((a, b) => matched(b) - matched(a) || b.score - a.score)
     .slice(0, MAX_RESULTS)
-    .map(({ ref }) => pages.get(ref))
-    .map(({ location, title, text }) => ({ location, title, summary: text.slice(0, 200) }));
+    .map(({ ref }) => sections.get(ref));
 }
 
 onmessage = ({ data }) => (data.init ? load() : postMessage({ results: search(data.query) }));
