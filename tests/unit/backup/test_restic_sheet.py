@@ -13,3 +13,8 @@ def test_sheet_keeps_append_only_and_names_the_credentials(tmp_path, monkeypatch
     assert " --append-only 1 " in sheet
     assert "/etc/pve/priv/storage/cloud.restic-secret" in sheet
     assert "hidden" not in sheet
+
+
+def test_sheet_keeps_a_directory_shared(tmp_path):
+    storage = parse_storages("restic: nas\n\trepository /mnt/nas\n\tshared 1\n")["nas"]
+    assert " --shared 1 " in setup.recovery_sheet(Cfs(Settings(root=tmp_path)), "nas", storage)

@@ -73,6 +73,11 @@ def test_guests_of_an_offline_proxmox_node_are_unknown():
     assert (keys(subject), subject.states(100)) == (["NODE_OFFLINE node/n2"], ("unknown", "unknown"))
 
 
+@pytest.mark.parametrize(("node", "has_guests"), [("n2", True), ("n3", False)])
+def test_offline_node_with_guests_leads_to_their_recovery(node, has_guests):
+    assert (f"pvecm node recover {node} --dry-run" in str(verdict(offline=[node]).findings())) == has_guests
+
+
 def test_failover_answer_is_void_as_soon_as_another_node_leaves():
     subject = verdict(offline=["n3"])
     assert (keys(subject), subject.states(100)) == (["NODE_OFFLINE node/n3"], ("unknown", "ok"))

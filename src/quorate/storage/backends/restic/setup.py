@@ -166,7 +166,7 @@ def recovery_sheet(cfs: Cfs, name: str, storage: Storage) -> str:
         f"--{key} {shlex.quote(str(value))}" for key, value in {"repository": address, **options}.items()
     ]
     words += [f"--{key} FILE" for key in files]
-    if storage.options.get("shared") and address.startswith("/"):
+    if storage.shared and address.startswith("/"):
         words.append("--shared 1")
     if storage.options.get("append-only"):  # or the new host would honour an intruder's deletions
         words.append("--append-only 1")
