@@ -180,7 +180,7 @@ def _is_complete(wanted: str) -> bool:
 
 def _make_venv() -> None:
     if VENV.exists() and not _is_ours(VENV):
-        say("The .venv is not one of Debian's Python 3: making it anew")
+        say("The .venv does not use Debian's Python 3: recreating it")
         shutil.rmtree(VENV)
     if not VENV.exists():
         require_room(VENV, VENV_MIB, "The Python environment")

@@ -19,7 +19,7 @@ MAX_CONNECTIONS: Final = 200
 
 
 async def forward(listening: socket.socket, address: str, port: int) -> None:
-    """Serve until cancelled. A node that is off or cut ends the connection; the next one is tried anew."""
+    """Serve until cancelled. A node that is off or cut ends the connection; the next one starts over."""
     places = asyncio.Semaphore(MAX_CONNECTIONS)
     running: set[asyncio.Task[None]] = set()
 

@@ -15,7 +15,7 @@ MEMBERSHIP_CHANGE = "|".join(
         r"leaving the group: (node \d+ ends a round in which it sent no state|second state from node)",
         r"does not send its state; going on without it|waiting for the state of node",
         r"nobody starts the synchronisation|request for verification could not be sent",
-        r"connecting (to Corosync )?anew|corosync does not answer; ending",
+        r"connecting (to Corosync )?anew|reconnecting|corosync does not answer; ending",
         r"cannot send \d+ message\(s\)|too many messages wait",
         r"changes of this node are replaced by the cluster's state",
         r"what was written to .* is not stored",

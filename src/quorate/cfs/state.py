@@ -140,7 +140,7 @@ class ClusterState:
         return self._state
 
     def _parts(self, changes: Changes, with_usage: bool) -> dict[str, Any]:
-        """What has changed, read anew."""
+        """Reread what has changed."""
         marks = (
             (changes.starttime, changes.clinfo),
             (changes.starttime, changes.vmlist),

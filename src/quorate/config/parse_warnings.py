@@ -1,4 +1,4 @@
-"""What is wrong with files that are read anew for each answer: logged once, and again when it comes back."""
+"""Warnings about files that are parsed for each request: logged once, and again if the fault returns."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """corosync.conf line by line, as Corosync reads it.
 
 A line opens a section (``totem {``), closes one (``}``), is an option (``token: 3000``; the value may have
-blanks), a comment, or empty. What people write beyond that is laid out anew, in lines that Corosync takes: a
+blanks), a comment, or empty. What people write beyond that is reformatted, in lines that Corosync takes: a
 comment behind something, ``totem { version: 2 }``, a byte-order mark, blanks copied from a web page.
 """
 
@@ -93,7 +93,7 @@ class Block:
 
 
 def read_blocks(text: str, *, strict: bool = False) -> Block:
-    """Raises ConfError. ``strict``: as Corosync has it, nothing is laid out anew."""
+    """Raises ConfError. ``strict``: as Corosync has it, nothing is reformatted."""
     opened = [Block()]
     if not strict:
         text = _BARE_RETURN.sub("\n", text)  # Corosync would go on reading the same line

@@ -1,6 +1,6 @@
 """Expected votes that were lowered by hand (``pvecm expected``) outlive a change of the configuration.
 
-Corosync counts them anew whenever it reads its node list: without this, a cluster that was made writable with
+Corosync recounts them whenever it reads its node list: without this, a cluster that was made writable with
 fewer nodes would lose its quorum again at the next edit.
 """
 

@@ -24,22 +24,22 @@ class Kind(Enum):
         _ERROR,
         "/etc/pve is not there",
         (
-            "The cluster file system does not run on this node, or hangs. The web interface, migrations and"
-            " changes to guests need it; guests that run go on."
+            "The cluster file system is stopped or hangs on this node. The web UI, migrations and changes to"
+            " guests need it. Running guests are not affected."
         ),
     )
     UNRESOLVABLE_ADDRESS = (
         _ERROR,
         "a name in corosync.conf does not resolve",
         (
-            "Corosync takes addresses from its node list. Where it cannot resolve a name it does not start,"
-            " and says only that 'nodelist or quorum.expected_votes must be configured'."
+            "Corosync does not start if it cannot resolve a name in its node list. It then reports only that"
+            " 'nodelist or quorum.expected_votes must be configured'."
         ),
     )
     COROSYNC_STOPPED = (
         _ERROR,
         "Corosync does not run",
-        "Without it this node is no member: /etc/pve is read-only here, and the others miss its vote.",
+        "Without it, this node is not a member: /etc/pve is read-only here, and the cluster lacks its vote.",
     )
     OLD_CONFIGURATION = (
         _ERROR,
@@ -49,14 +49,14 @@ class Kind(Enum):
     HALF_JOINED = (
         _ERROR,
         "a join was not completed",
-        ("The cluster expects the node's vote, but the node has not taken over all that a member needs."),
+        "The cluster expects the node's vote, but the node lacks some of a member's files.",
     )
     NAMELESS_NODE = (
         _ERROR,
         "a node has no name in corosync.conf",
         (
-            "It is known by its address alone. Its guests, its usage and the way to it are those of its host"
-            " name, and are not found."
+            "The cluster knows only its address. Its guests, usage and API are looked up by host name, so"
+            " they are not found."
         ),
     )
     WRONG_KEY = (
@@ -67,14 +67,14 @@ class Kind(Enum):
     REMOVED_HERE = (
         _ERROR,
         "this node was removed from the cluster",
-        "The members do not list it any more and ignore it. With its old files it must not come back.",
+        "The members ignore it. It must not return to the cluster with its old files.",
     )
     NO_QUORUM = (
         _ERROR,
         "no quorum",
         (
             "More than half of all votes must be present. Until then /etc/pve is read-only and no guest is"
-            " started; those that run go on."
+            " started. Running guests continue, unless HA resets their node."
         ),
     )
     AWAITED_COPY = (
@@ -129,7 +129,7 @@ class Kind(Enum):
     QDEVICE_SILENT = (
         _WARNING,
         "the QDevice gives no vote",
-        "Until it does, the cluster can bear the loss of fewer nodes.",
+        "Until it does, the cluster tolerates fewer node failures.",
     )
     BAD_LINK = (
         _WARNING,
@@ -160,8 +160,8 @@ class Kind(Enum):
         _ERROR,
         "a disk is read-only",
         (
-            "The kernel stops writing to a file system in which it meets errors, most often because the disk"
-            " fails. The cluster file system cannot store changes then; services and tasks fail."
+            "The kernel stops writing to a file system that has errors, usually because the disk is failing."
+            " The cluster file system then cannot store changes, and services and tasks fail."
         ),
     )
     DISK_FULL = (
@@ -177,7 +177,7 @@ class Kind(Enum):
     REMOVED_NODE_RUNS = (
         _WARNING,
         "a node that was removed is still running with the cluster's key",
-        "It goes on trying to get in, and can read what the members send each other.",
+        "It keeps trying to join, and can decrypt the members' traffic.",
     )
     MIXED_VERSIONS = (
         _ERROR,

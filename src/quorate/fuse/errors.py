@@ -43,7 +43,7 @@ class ReplyRefusedError(FuseError):
 class NotificationOverflowError(FuseError):
     """More invalidations wait than MAX_QUEUED: the kernel's caches can no longer be trusted.
 
-    What to do: end the session (unmount, close) and mount anew.
+    What to do: end the session (unmount, close) and mount again.
     """
 
 

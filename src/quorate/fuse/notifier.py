@@ -77,7 +77,7 @@ class Lane:
             if len(self._waiting) >= self._limit:
                 raise NotificationOverflowError(
                     f"{self._limit} cache invalidations wait in {self._name}: the kernel does not take them; "
-                    "its caches can no longer be trusted, mount anew"
+                    "its caches can no longer be trusted, mount it again"
                 )
             self._waiting[message] = needs
             self._needs.update(needs)
@@ -127,7 +127,7 @@ class Lane:
             with self._lock:
                 if self._stopping:
                     break
-                # From here on an equal notification is queued anew: this one may already be under way.
+                # From here on an equal notification is queued again: this one may already be under way.
                 self._busy = True  # before the pop: idle looks without the lock
                 needs = self._waiting.pop(message, ())
             self._write(message)

@@ -314,7 +314,7 @@ class Session:
         self._notifier.names.put(replies.delete(parent, child, name), (parent, child))
 
     def notify_epoch(self) -> bool:
-        """Every remembered name is looked up anew at its next use. False when the kernel is before 6.16."""
+        """Every remembered name is looked up again at its next use. False when the kernel is before 6.16."""
         if not self.negotiated.has_epoch:
             return False
         self._notifier.names.put(replies.inc_epoch())

@@ -22,7 +22,7 @@ class RrdcachedError(QuorateError):
 
 
 class Rrdcached:
-    """One connection. After any error but a refusal it is to be closed and made anew."""
+    """One connection. After any error but a refusal close it and reconnect."""
 
     def __init__(self, path: Path, timeout: float = ANSWER_SECONDS) -> None:
         """Connect; raises RrdcachedError."""

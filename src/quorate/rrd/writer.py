@@ -148,7 +148,7 @@ class RrdWriter:
             if int(second) > now + AHEAD_SECONDS:
                 second = str(now)
             if 0 <= int(self._seconds.get(update.file, -1)) - int(second) <= AHEAD_SECONDS:
-                return  # pvestatd was started anew, or the guest moved: librrd takes nothing older
+                return  # pvestatd was restarted, or the guest moved: librrd takes nothing older
             path = self._directory / update.file
             text = second + colon + values
             # librrd does not flush a new file, so a power cut can leave it empty

@@ -35,7 +35,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """Execute the supervisor's own program anew: it may have changed as well."""
+    """Re-execute the supervisor's own program: it may have changed as well."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 SIGHUP replaces the worker: a new one is started from what lies on disk now - program, interpreter,
 configuration. Once it serves, the one before takes no new connections, finishes what it has begun and ends,
-and this process executes itself anew. A worker that cannot start changes nothing. The socket is never
+and this process re-executes itself. A worker that cannot start changes nothing. The socket is never
 closed for it, so that no client is refused. SIGTERM ends all; when systemd starts the service again, the
 socket is still the same (`kept_socket`).
 
@@ -141,7 +141,7 @@ class _Supervisor:
             raise ServiceError("no worker is left: see its last messages")
 
     def _write_pid(self) -> None:
-        """What executed itself anew has kept its id, and the file."""
+        """A re-executed process keeps its PID, and so its file."""
         path = self._service.pidfile
         if names_process(path):
             return

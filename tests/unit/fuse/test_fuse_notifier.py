@@ -81,7 +81,7 @@ def test_too_many_waiting_is_an_error(kernel: Kernel) -> None:
     lane.put(b"1")
     lane.put(b"2")
     lane.put(b"2")
-    with pytest.raises(NotificationOverflowError, match="mount anew"):
+    with pytest.raises(NotificationOverflowError, match="mount it again"):
         lane.put(b"3")
     kernel.gate.set()
     finish(lane)

@@ -74,7 +74,7 @@ export function usePolled<P extends PathOf<"GET">>(
   return { data, failure, changes, total, reload };
 }
 
-/** Send a change to what was read. When it fails, that is read anew: somebody else may have changed it, and the next
+/** Send a change to what was read. When it fails, that is reloaded: somebody else may have changed it, and the next
  * try would be refused for the same reason. */
 export async function renewing<T>(read: Pick<Polled<unknown>, "reload">, send: () => Promise<T>): Promise<T> {
   try {

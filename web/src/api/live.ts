@@ -134,7 +134,7 @@ async function readWanted(): Promise<void> {
     publish({ ...update, ready: true, unread, isOld, failure } as Partial<Live>);
   }
   reading = false;
-  // Somebody has begun anew meanwhile
+  // Another call has restarted it meanwhile
   if (isOver() && wanted.size > 0 && !abort.signal.aborted) void readWanted();
 }
 

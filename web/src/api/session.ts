@@ -10,7 +10,7 @@ const COOKIE = "PVEAuthCookie";
 /** A ticket is good for two hours; renewed long before (pvecm 9). */
 const RENEW_MS = 15 * 60 * 1000;
 const RETRY_MS = 60 * 1000;
-/** Between two tries to take up a session. A service that is started anew is there after seconds. */
+/** Between two attempts to resume a session. A restarted service is back within seconds. */
 const RESUME_MS = 2000;
 const MAX_RESUMES = 30;
 /** Somebody behind the same address guesses passwords: it says nothing of the ticket. */

@@ -99,7 +99,7 @@ export function JoinProgress({ upid, clusterName, onBack, onClose }: Props): Rea
               {state.unreachable !== undefined && (
                 <p>
                   If the browser does not trust the new certificate it cannot tell this page. After{" "}
-                  {UNREACHABLE_MS / 1000} seconds without any connection the page is loaded anew: accept the certificate
+                  {UNREACHABLE_MS / 1000} seconds without any connection the page is reloaded: accept the certificate
                   then and log in. <Button variant="link" isInline onClick={comeBack}>Load it now</Button>
                 </p>
               )}

@@ -24,7 +24,7 @@ export interface JoinState {
   isSlow: boolean;
   /** Since when there is no connection at all, in ms. */
   unreachable: number | undefined;
-  /** Only the browser itself can show what is wrong: the page has to be loaded anew. */
+  /** Only the browser itself can show what is wrong: the page has to be reloaded. */
   mustReload: boolean;
 }
 

@@ -40,7 +40,7 @@ export function removalView(node: string, facts: RemovalFacts, cleans = false): 
     removed: [`The entry of ${node} in corosync.conf, ${inWords(own ? votesOf(own) : 1)}; the other members go on without it.`, ...goes],
     kept: [
       ...traces.filter((trace) => !goes.includes(trace)),
-      `Everything on the disks of ${node} itself. It must not come back before it was installed anew.`,
+      `Everything on the disks of ${node} itself. It must not come back until it has been reinstalled.`,
     ],
     after,
   };

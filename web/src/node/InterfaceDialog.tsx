@@ -138,7 +138,7 @@ interface FormProps {
 
 function InterfaceForm({ title, submitLabel, kind, name: first, before, onSend, onClose }: FormProps): ReactElement {
   const [name, setName] = useState(first);
-  // What was typed alone: the rest may be read anew
+  // What was typed alone: the rest may be reloaded
   const [typed, setTyped] = useState<{ texts: Values["texts"]; flags: Partial<Values["flags"]> }>({ texts: {}, flags: {} });
   const found = valuesOf(kind, before);
   const values: Values = { texts: { ...found.texts, ...typed.texts }, flags: { ...found.flags, ...typed.flags } };

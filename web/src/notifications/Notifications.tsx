@@ -53,7 +53,7 @@ export default function Notifications(): ReactElement {
       onClick: () => void sendTest(name, node),
       isDisabled: testing.busy,
     }));
-  // Read anew, with the digest: saving must not overwrite what somebody else has changed.
+  // Reload, with the digest: saving must not overwrite what somebody else has changed.
   const edit = async (entry: Entry): Promise<void> => {
     const { name } = entry;
     if ("type" in entry) setDialog({ kind: "target", type: entry.type, stored: await get(`/cluster/notifications/endpoints/${entry.type}/{name}`, { name }) });

@@ -1,6 +1,6 @@
 /* For the dialog that lies on top of another one.
  *
- * PatternFly's dialogs hide everything else from screen readers whenever they are drawn anew: the lower one, when a
+ * PatternFly's dialogs hide everything else from screen readers whenever they are redrawn: the lower one, when a
  * figure of the page below changes, hides the upper one.
  */
 

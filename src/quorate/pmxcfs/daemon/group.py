@@ -350,7 +350,7 @@ class Group:
             if self._join_tries < JOIN_TRIES:
                 self._rejoin = self._loop.call_later(JOIN_RETRY, self._join)
             else:
-                self._log.warning("corosync does not let this node join the group; connecting anew")
+                self._log.warning("corosync does not let this node join the group; reconnecting")
                 self._join_tries = 0
                 self._connection_lost()
             return
@@ -416,7 +416,7 @@ class Group:
         clock: Clock,
     ) -> list[Effect]:
         self._settling = True
-        self._refused_at = None  # a QDevice votes anew
+        self._refused_at = None  # a QDevice votes again
         self._log.info("members: %s", ", ".join(f"{nodeid}/{pid}" for nodeid, pid in sorted(members)))
         return self.machine.confchg(members, left, joined, clock)
 

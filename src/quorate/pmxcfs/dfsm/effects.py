@@ -83,7 +83,7 @@ class LeaveGroup:
 class Rejoin:
     """After ``delay`` seconds: join the group (again), then call :meth:`Machine.connected`.
 
-    ``fresh``: close the CPG handle first and connect anew, because Corosync did not answer in time.
+    ``fresh``: close the CPG handle first and reconnect, because Corosync did not answer in time.
     A later ``Rejoin`` replaces an earlier one; a later ``connected`` cancels it.
     """
 
@@ -95,7 +95,7 @@ class Rejoin:
 class Reload:
     """The tree in memory can't be trusted any more (error flag, core 1.17).
 
-    After ``delay`` seconds load it from the database anew (or restart the store), give the result to the
+    After ``delay`` seconds reload it from the database (or restart the store), give the result to the
     application, then call :meth:`Machine.reloaded`. Until then show the mount as without quorum.
     """
 

@@ -326,7 +326,7 @@ class Synchronisation:
         if agrees:
             member.log(Level.DEBUG, "all data is verified")
         elif agrees is False:
-            member.leave(clock, f"data differs from that of node {sender.nodeid}; synchronising anew")
+            member.leave(clock, f"data differs from that of node {sender.nodeid}; resynchronising")
 
     # Queues
 

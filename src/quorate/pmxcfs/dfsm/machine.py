@@ -250,4 +250,4 @@ class Machine:
         """
         member = self.member
         if member.mode is Mode.SYNCED and not member.has_updates:
-            member.leave(clock, "a message is lost, and the others have to be told everything anew")
+            member.leave(clock, "a message is lost, so the whole state must be sent again")

@@ -378,7 +378,7 @@ class Member:
 
     def reconnect(self, clock: Clock, why: str) -> None:
         """Reconnect after Corosync failed to respond in time."""
-        self.log(Level.WARNING, f"{why}; connecting to Corosync anew")
+        self.log(Level.WARNING, f"{why}; reconnecting to Corosync")
         self.joined = self.leaving = False
         self.out.append(Rejoin(1.0, fresh=True))
 

@@ -1,6 +1,6 @@
 """The kernel's operations on names: lookup, mkdir, unlink, rmdir, rename.
 
-What the kernel knows but the tree has no more is answered with ESTALE: the kernel then walks the path anew,
+What the kernel knows but the tree has no more is answered with ESTALE: the kernel then walks the path again,
 asking for every name, and so finds what another node has put there meanwhile (a file replaced as a whole was
 never absent). The kernel retries a call only once, so the retry gets ENOENT instead (see ``retries``).
 """

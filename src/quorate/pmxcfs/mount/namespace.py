@@ -135,7 +135,7 @@ class Namespace:
         return entry_out(file.nodeid, attr, DAY, seconds)
 
     def virtual_attributes(self, entry: VirtualEntry) -> tuple[bytes, int]:
-        """As ``attributes``. Texts are produced anew each time, links change with the quorum only."""
+        """As ``attributes``. Texts are generated each time, links change with the quorum only."""
         mode = entry.mode_bits(self._submitter.writable)
         if entry.is_link:
             self.links_known = True

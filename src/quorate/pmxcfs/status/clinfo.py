@@ -95,7 +95,7 @@ class Source(Protocol):
 
 
 def read(source: Source) -> ClusterInfo:
-    """Read everything anew. Raises ClusterInfoError, and what the map service raises (CsError)."""
+    """Reread everything. Raises ClusterInfoError, and what the map service raises (CsError)."""
     values = source.iterate(NODES_PREFIX)
     for key in (CLUSTER_NAME, CONFIG_VERSION, *TIE_BREAKERS):
         value = source.find(key)
