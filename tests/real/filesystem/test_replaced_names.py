@@ -183,6 +183,26 @@ def test_directory_renamed_by_another_node_can_be_renamed_again(race: Race) -> N
     assert race.tree.lookup(b"back") is not None
 
 
+def test_directory_renamed_and_filled_by_another_node_in_one_round_is_not_stale(race: Race) -> None:
+    def rename_and_fill() -> None:
+        assert race.tree.rename(b"d/e", b"other/e", 2, NOW, NOW) == 0
+        race.remote(FsOp.CREATE, b"other/e/x")
+
+    race.remote(FsOp.MKDIR, b"d/e")
+    race.remote(FsOp.MKDIR, b"other")
+    race.name, race.interfere = b"trigger", rename_and_fill
+    assert race.run("os.stat('d/e'); os.path.exists('trigger'); os.rename('other/e', 'back')") == "ENOTEMPTY"
+
+
+def test_directory_renamed_by_another_node_while_a_file_is_created_in_it_is_not_stale(race: Race) -> None:
+    race.remote(FsOp.MKDIR, b"d/e")
+    race.remote(FsOp.MKDIR, b"other")
+    race.name, race.interfere = b"trigger", lambda: race.remote(FsOp.RENAME, b"d/e", b"other/e")
+    calls = "os.open('d/e/x', os.O_WRONLY | os.O_CREAT); os.path.exists('trigger'); os.rename('other/e', 'b')"
+    assert race.run(calls) == "ENOTEMPTY"
+    assert race.tree.lookup(b"other/e/x") is not None
+
+
 def retake_lock(race: Race, writer: int) -> None:
     race.tree.delete(LOCK, writer, NOW, NOW)
     assert race.tree.mkdir(LOCK, writer, NOW - 9, NOW) == 0

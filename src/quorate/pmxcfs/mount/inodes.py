@@ -300,6 +300,24 @@ class InodeTable:
         self.drop_if_unused(inode)
         return inode
 
+    def renumber(self, entry: Entry, path: bytes) -> None:
+        """Retire the node id of a directory that another node moved away from ``path``.
+
+        The kernel allows a directory one name, and fails a call with ESTALE if it finds a known one under
+        another name while it cannot take the locks to move it. Files being created move with the directory.
+        """
+        former = self.directory_of(entry)
+        if former is None:
+            return
+        making, former.making = former.making, None
+        self.detach(entry, path)
+        if making:
+            directory = self.for_entry(entry)
+            assert isinstance(directory, Directory)
+            directory.making = making
+            for file in making.values():
+                file.parent = directory
+
     def closed(self, file: File) -> None:
         """Nobody has the file open any more."""
         if file.state is State.UNLINKED:

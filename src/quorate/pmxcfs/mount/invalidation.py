@@ -57,6 +57,7 @@ class Invalidation:
     def taken_over(self, old: Tree, new: Tree) -> None:
         """A foreign state replaced the whole tree."""
         notices = self._notices
+        relocated: list[tuple[Entry, bytes]] = []
         for inode in self._inodes:
             entry = inode.entry
             if entry is None or not entry.inode:
@@ -79,6 +80,8 @@ class Invalidation:
             inode.entry = successor
             if isinstance(inode, Directory):
                 inode.listing = None
+                if (path := _path_in(old, entry)) != _path_in(new, successor):
+                    relocated.append((successor, path))
             if moved:
                 notices.name(parent, entry.name, inode)
             if successor.version != entry.version or successor.data != entry.data:
@@ -97,6 +100,8 @@ class Invalidation:
                     inode.absent.discard(name)
                     notices.name(inode, name)
             notices.listing(inode)
+        for entry, path in relocated:
+            self._inodes.renumber(entry, path)
 
     # One change
 
@@ -154,11 +159,9 @@ class Invalidation:
             self._notices.attributes(inode)
             if inode.lookups:
                 self._notices.name(old_parent, change.old_name, inode)
-            if isinstance(inode, Directory) and not inode.making and not entry.children:
-                # It gets a new node id. The kernel allows a directory one name, and fails a call with ESTALE
-                # if it finds a known one under another name while it cannot take the locks to move it.
+            if isinstance(inode, Directory):
                 old_path = _path_in(self._space.tree, change.old_parent) if change.old_parent.inode else b""
-                self._inodes.detach(entry, (old_path + b"/" + change.old_name).lstrip(b"/"))
+                self._inodes.renumber(entry, (old_path + b"/" + change.old_name).lstrip(b"/"))
         known_absent = parent is not None and parent.absent is not None and change.name in parent.absent
         if known_absent or (replaced is not None and replaced.lookups):
             self._notices.name(parent, change.name, replaced)

@@ -349,6 +349,19 @@ def test_a_new_file_meets_a_known_one_that_another_node_moved_there() -> None:
     assert kernel.attributes(known)[1] == entry.size
 
 
+def test_directories_that_a_foreign_state_moves_get_new_node_ids() -> None:
+    paths = (b"same/", b"old/", b"old/sub/")
+    kernel, other = Kernel(*paths), Kernel(*paths).tree
+    known = [kernel.look_up(path) for path in (b"same", b"old", b"old/sub")]
+    for path, to in ((b"old/sub", b"aside"), (b"old", b"new"), (b"aside", b"new/sub")):
+        assert other.rename(path, to, 2, NOW, NOW) == 0
+    other.take_changes()
+    kernel.mount.taken_over(kernel.tree, other)
+    kernel.cluster.tree = other
+    assert ("name", 1, b"old") in kernel.notices()
+    assert [kernel.look_up(path) in known for path in (b"same", b"new", b"new/sub")] == [True, False, False]
+
+
 def test_a_foreign_state_makes_the_kernel_forget_what_differs() -> None:
     kernel = Kernel(b"d/", b"same", b"changed", b"gone")
     same, changed, gone = (kernel.look_up(name) for name in (b"same", b"changed", b"gone"))
