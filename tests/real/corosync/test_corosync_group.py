@@ -192,7 +192,9 @@ def test_two_nodes_tell_each_other_and_merge_their_logs_after_a_cut(tmp_path: Pa
             assert members["nodelist"][f"node{other}"]["ip"] == f"10.99.0.{other}"
             daemon.log(b"together %d" % nodeid)
             daemon.run_until(lambda: f"together {other}" in daemon.logged())
+            (tmp_path / f"together-{nodeid}").touch()
             if nodeid == 1:
+                daemon.run_until((tmp_path / "together-2").exists)  # or node 2 may wait for a lost message
                 set_link("down")
             daemon.run_until(lambda: daemon.online() == {f"node{nodeid}": 1, f"node{other}": 0})
             daemon.log(b"apart %d" % nodeid)
