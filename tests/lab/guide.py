@@ -25,6 +25,23 @@ from tests.conftest import STEPS
 from tests.lab.cluster.support_pvecm import JOIN_LIMIT, Terminal, let_in
 
 PAGES = Path(__file__).resolve().parents[2] / "docs/guide"
+TOPICS = {
+    "backup.md",
+    "cluster-network.md",
+    "change-the-network.md",
+    "cold-start.md",
+    "create-and-join.md",
+    "datacenter-options.md",
+    "doctor.md",
+    "edit-corosync-conf.md",
+    "external-vote.md",
+    "health.md",
+    "lost-quorum.md",
+    "notifications.md",
+    "remove-a-node.md",
+    "separate-a-node.md",
+}
+"""Pages that get a lab of their own. The others are run by their subsystem's tests."""
 SETTLE_SECONDS = 60.0
 """How long a look at the state may need to show what the page says: elections, restarts, propagation."""
 LOOKS = re.compile(
