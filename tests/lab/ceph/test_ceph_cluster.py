@@ -5,6 +5,7 @@ The tests share the cluster, and the last ones take it apart.
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -145,6 +146,11 @@ def test_dead_node_is_removed_from_ceph_by_another(lab):
     assert "still runs Ceph daemons" in refused(n1, f"pvecm delnode {name}")
     n3.power_cut()
     wait_until(n1, "its OSD to be down", lambda: query(n1, "ceph osd stat")["num_up_osds"] == 2)
+    wait_until(  # Ceph may notice before Corosync's token has timed out
+        n1,
+        "the node to be offline",
+        lambda: not json.loads(run(n1, "cat /etc/pve/.members"))["nodelist"][name]["online"],
+    )
     assert f"'pveceph mon destroy n3', 'pveceph osd destroy {osd}'" in run(n1, f"pvecm delnode {name}")
     run(n1, "pveceph mon destroy n3")
     run(n1, f"pveceph osd out {osd}")
