@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import threading
 import time
 from collections import deque
@@ -47,6 +48,17 @@ SPACE_LOG_PERIOD: Final = 3600.0
 BASE_MODE: Final = 0o755
 DIRECTORY_MODE: Final = 0o750
 FILE_MODE: Final = 0o644
+_NOT_NEWER: Final = re.compile(r"using time (\d+)(?:\.\d+)? when last update time is (\d+)")
+"""How librrd and rrdcached reject a value that is not newer than the file's last one."""
+
+
+def _is_repeat(error: Exception) -> bool:
+    """Whether a value was rejected only because the file already has one from about that time.
+
+    The writer does not know a file's last value after a restart or after the file was renamed.
+    """
+    match = _NOT_NEWER.search(str(error))
+    return match is not None and int(match[2]) - int(match[1]) <= AHEAD_SECONDS
 
 
 class RrdWriter:
@@ -169,7 +181,8 @@ class RrdWriter:
                 self._log.info("package %s is not installed: no RRD files are written", librrd.PACKAGE)
             self._without_library = True
         except LibrrdError as error:
-            self._report("%s", error)
+            if not _is_repeat(error):
+                self._report("%s", error)
         except OSError as error:
             self._report("RRD create error: %s", error)
 
@@ -247,7 +260,7 @@ class RrdWriter:
         path.chmod(FILE_MODE)  # whatever the umask is
 
     def _write_cached(self, path: str, text: str) -> bool:
-        """Whether rrdcached took it. If not, the caller writes the file."""
+        """Whether rrdcached took it or already has it. If not, the caller writes the file."""
         if self._cached is None:
             if self._mono() < self._not_before:
                 return False
@@ -259,6 +272,8 @@ class RrdWriter:
         try:
             self._cached.update(path, text)
         except RrdcachedError as error:
+            if _is_repeat(error):
+                return True
             self._lose_cached(error)
             return False
         return True

@@ -19,6 +19,7 @@ import pytest
 from quorate.rrd import librrd, writer as rrdwriter
 from quorate.rrd.layout import GUEST
 from quorate.rrd.librrd import LibrrdError
+from quorate.rrd.rename import rename_node
 from quorate.rrd.rewind import last_update
 from quorate.rrd.rrdcached import Rrdcached, RrdcachedError
 from quorate.rrd.writer import RrdWriter
@@ -373,30 +374,64 @@ class TwoClocks:
 
 
 YEARS = 4 * 365 * 86400
+NOW = 1795354124
 
 
-@pytest.mark.parametrize("with_rrdcached", [False, True])
-def test_a_graph_goes_on_after_a_clock_that_was_ahead(tmp_path: Path, with_rrdcached: bool) -> None:
-    """That of another node at once, the own one an hour after the clock was set right."""
-    cached = None
-    if with_rrdcached:
-        if shutil.which("rrdcached") is None:
-            pytest.skip("package rrdcached is missing")
-        command = [
-            "rrdcached",
-            "-g",
-            "-l",
-            f"unix:{tmp_path}/sock",
-            "-p",
-            f"{tmp_path}/pid",
-            "-b",
-            str(tmp_path),
-        ]
-        cached = subprocess.Popen(command, stderr=subprocess.DEVNULL)
+@pytest.fixture(params=["direct", "rrdcached"])
+def last_value(request, tmp_path):
+    """Reads the time of a file's last value. One variant runs the real rrdcached on the writer's socket."""
+    if request.param == "direct":
+        yield last_update
+        return
+    if shutil.which("rrdcached") is None:
+        pytest.skip("package rrdcached is missing")
+    command = ["rrdcached", "-g", "-l", f"unix:{tmp_path}/sock", "-p", f"{tmp_path}/pid", "-b", str(tmp_path)]
+    cached = subprocess.Popen(command, stderr=subprocess.DEVNULL)
+
+    def flushed(path):
+        with Rrdcached(tmp_path / "sock") as client, contextlib.suppress(RrdcachedError):
+            client.flush(str(path))
+        return last_update(path)
+
+    try:
         for _ in range(1000):
             if (tmp_path / "sock").exists():
                 break
             time.sleep(0.01)
+        yield flushed
+    finally:
+        cached.terminate()
+        cached.wait(10)
+
+
+def write_once(tmp_path, node, *seconds):
+    """Write values with a new writer, as pmxcfs does after a restart."""
+    writer = RrdWriter(tmp_path, tmp_path / "sock", LOG, now=lambda: NOW + 600)
+    for second in seconds:
+        writer.submit(b"pve-storage-9.0/%s/local" % node, b"%d:1000:10\0" % second)
+    writer.stop(10)
+
+
+@pytest.mark.parametrize("node", [b"n1", b"renamed"])
+@pytest.mark.parametrize("age", [0, 5])
+def test_repeated_value_is_skipped_after_a_restart_or_rename(tmp_path, last_value, caplog, node, age):
+    write_once(tmp_path, b"n1", NOW - 10, NOW)
+    if node != b"n1":
+        rename_node(tmp_path, tmp_path / "sock", "n1", node.decode())
+    write_once(tmp_path, node, NOW - age, NOW + 10)
+    assert caplog.text == ""
+    assert last_value(tmp_path / "pve-storage-9.0" / node.decode() / "local") == NOW + 10
+
+
+def test_file_far_ahead_of_the_values_is_reported(tmp_path, last_value, caplog):
+    write_once(tmp_path, b"n1", NOW + 600)
+    last_value(tmp_path / "pve-storage-9.0/n1/local")
+    write_once(tmp_path, b"n1", NOW)
+    assert "illegal attempt" in caplog.text
+
+
+def test_a_graph_goes_on_after_a_clock_that_was_ahead(tmp_path: Path, last_value) -> None:
+    """That of another node at once, the own one an hour after the clock was set right."""
     clocks = TwoClocks()
     writer = RrdWriter(tmp_path, tmp_path / "sock", LOG, now=lambda: clocks.wall, mono=lambda: clocks.mono)
 
@@ -404,11 +439,7 @@ def test_a_graph_goes_on_after_a_clock_that_was_ahead(tmp_path: Path, with_rrdca
         """The file's last value afterwards."""
         writer.submit(b"pve-storage-9.0/" + storage.encode(), b"%d:1000:10\0" % date)
         assert writer.wait_idle(10)
-        path = tmp_path / "pve-storage-9.0" / storage
-        if cached is not None:
-            with Rrdcached(tmp_path / "sock") as client, contextlib.suppress(RrdcachedError):
-                client.flush(str(path))
-        return last_update(path)
+        return last_value(tmp_path / "pve-storage-9.0" / storage)
 
     try:
         assert tell("n2/local", clocks.wall + YEARS) == clocks.wall
@@ -425,9 +456,6 @@ def test_a_graph_goes_on_after_a_clock_that_was_ahead(tmp_path: Path, with_rrdca
         assert tell("n1/local", clocks.wall) == clocks.wall
     finally:
         writer.stop(10)
-        if cached is not None:
-            cached.terminate()
-            cached.wait(10)
 
 
 def test_a_clock_that_stays_in_1970_deletes_nothing(tmp_path: Path) -> None:
