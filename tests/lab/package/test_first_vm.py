@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -67,13 +68,15 @@ def mirror(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def wheels(mirror):
-    argv = [VENV / "bin/pip", "wheel", "--wheel-dir", mirror / "wheels", ROOT, "setuptools"]
+    """The wheel, its dependencies, and what pip needs to build it from a git URL."""
+    for_build = tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"]
+    argv = [VENV / "bin/pip", "wheel", "--wheel-dir", mirror / "wheels", ROOT, *for_build]
     subprocess.run(argv, check=True)
     if node_suite() != own_suite():
         directory, python = mirror / "wheels", RELEASES[node_suite()].python
         options = ["--dest", directory, "--find-links", directory, "--python-version", python]
-        argv = [VENV / "bin/pip", "download", "--only-binary=:all:", *options, *directory.glob("quorate-*")]
-        subprocess.run(argv, check=True)
+        wanted = [*directory.glob("quorate-*"), *for_build]
+        subprocess.run([VENV / "bin/pip", "download", "--only-binary=:all:", *options, *wanted], check=True)
 
 
 @pytest.fixture(scope="module")
