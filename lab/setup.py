@@ -62,7 +62,7 @@ PACKAGES = (
     # tests of the btrfs storage, on a loop device
     "btrfs-progs",
 )
-UNIT_TESTS = ("e2fsprogs", "fence-agents", "libnbd0", "qemu-system-x86", "zstd")
+UNIT_TESTS = ("e2fsprogs", "fence-agents", "libnbd0", "qemu-system-x86", "rrdcached", "zstd")
 """For ./dev check."""
 GUESTS = (
     # compiling the checking guest, and probing whether KVM runs it
@@ -82,7 +82,6 @@ TESTS = (
     "libatomic1",
     # usage over time, as the original's hosts keep them
     "rrdtool",
-    "rrdcached",
     "logrotate",
     # the index of the nodes' Debian mirror
     "dpkg-dev",
