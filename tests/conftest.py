@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Generator
+import subprocess
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,17 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def deletable_templates(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Clear the immutable flag of templates' disks. A later session fails if it cannot delete them."""
+    yield
+    own = tmp_path_factory.getbasetemp()
+    unprotect = ["-xdev", "-type", "f", "-name", "base-*", "-exec", "chattr", "-f", "-i", "{}", "+"]
+    # "garbage-*" is what pytest could not delete of a killed session
+    argv = ["find", own, *own.parent.glob("garbage-*"), *unprotect]
+    subprocess.run(argv, check=False, capture_output=True, timeout=100)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import sqlite3
-import subprocess
 import time
 from contextlib import closing
 
@@ -109,9 +108,7 @@ def lost(world, monkeypatch, capfd):
     monkeypatch.setattr(recovery, "start_worker", lambda _kind, _id, _user, work, _: work("UPID"))
     monkeypatch.setattr(checks, "bounded", lambda *_: StartResult())  # both start QEMU
     monkeypatch.setattr(restore, "warn_about_start", lambda *_: None)
-    yield Lost(world, capfd)
-    for base in world.at("/disks").glob("images/*/base-*"):
-        subprocess.run(["chattr", "-i", base], check=False, capture_output=True)
+    return Lost(world, capfd)
 
 
 @pytest.mark.parametrize("zone", [0, 9, -9])

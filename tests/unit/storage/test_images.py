@@ -164,7 +164,6 @@ def test_linked_clone_is_copied_with_the_data_of_its_base(world, marker):
     base, target = (storages.allocate("files", 106, MIB) for _ in range(2))
     storages.copy(str(marker), base)
     base = storages.make_base(base)
-    subprocess.run(["chattr", "-i", storages.path(base)], check=False, capture_output=True)
     storages.copy(storages.clone(base, 107), target)
     assert content(storages, target).startswith(MARKER)
 

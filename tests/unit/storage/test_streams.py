@@ -119,7 +119,6 @@ def test_qcow2_image_with_a_leaked_cluster_is_imported(world, framing):
 def test_stream_of_an_image_with_a_backing_file_is_refused(world, framing):
     _, storages = world
     base = storages.make_base(storages.allocate("files", 106, MIB))
-    subprocess.run(["chattr", "-i", storages.path(base)], check=False, capture_output=True)
     clone = storages.clone(base, 107)
     with pytest.raises(StorageError, match="refers to another file"):
         passed_on(storages, clone, "all:107/vm-107-disk-0.qcow2", f"qcow2+{framing}", with_snapshots=True)

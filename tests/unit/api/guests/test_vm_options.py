@@ -1,7 +1,6 @@
 """What setting a VM option stores, refuses and leads to, through the API. No QEMU runs here."""
 
 import re
-import subprocess
 
 import pytest
 
@@ -317,15 +316,7 @@ def test_option_that_a_later_change_can_make_work_is_stored_with_a_warning(
 # -- templates ------------------------------------------------------------------------------------------
 
 
-@pytest.fixture
-def mutable_bases(tenants):
-    """Let pytest delete the base images afterwards."""
-    yield
-    for base in tenants.settings.at("/data/images").rglob("base-*"):
-        subprocess.run(["chattr", "-i", base], check=False, capture_output=True)
-
-
-def test_template_1_at_creation_converts_the_disks(tenants, mutable_bases):
+def test_template_1_at_creation_converts_the_disks(tenants):
     config = create(tenants, scsi0="data:0.001", template="1")
     assert config["template"] == 1
     assert config["scsi0"].startswith("data:300/base-300-disk-0.raw,")
@@ -335,7 +326,7 @@ def test_template_cannot_be_created_with_start(tenants):
     assert errors(tenants, "POST", "/nodes/n1/qemu", vmid="300", template="1", start="1").keys() == {"start"}
 
 
-def test_setting_template_converts_once_and_cannot_be_undone(tenants, mutable_bases):
+def test_setting_template_converts_once_and_cannot_be_undone(tenants):
     assert update(tenants, template="0")["scsi0"].startswith(OWN_DISK)
     for name in ("first", "second"):
         config = update(tenants, template="1", name=name)
