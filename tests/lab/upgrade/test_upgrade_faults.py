@@ -66,7 +66,7 @@ def test_plan_refuses_a_dead_mirror_a_removal_and_a_new_release(lab):
     updates.release(Conflicts="corosync")
     updates.publish("base-files", "99")
     refusal = sh(n1, "pvecm upgrade start --nodes n2", fails=True)
-    assert "to 99: do that by hand" in refusal
+    assert "to 99: correct /etc/apt" in refusal
     updates.withdraw("base-files")
     assert "No update has been started" in sh(n1, "pvecm upgrade status")
 
