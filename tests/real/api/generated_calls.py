@@ -91,6 +91,8 @@ SELDOM_VALID: Final = {
     "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
 }
 """Valid bodies for operations whose generated ones rarely get as far as the permission check."""
+HIDING: Final = ("POST /cluster/history/revert",)
+"""These answer 404, not 403, for an object that the user may not see."""
 
 _HOUR: Final = {"timeframe": "hour"}
 _GRAPH: Final = {**_HOUR, "ds": "cpu"}
@@ -98,6 +100,7 @@ QUERIES: Final = {
     "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
     "GET /nodes/{node}/qemu/{vmid}/feature": {"feature": "copy"},
     "GET /nodes/{node}/lxc/{vmid}/feature": {"feature": "copy"},
+    "GET /nodes/{node}/start-check": {"vmid": "100"},
     "GET /nodes/{node}/rrddata": _HOUR,
     "GET /nodes/{node}/rrd": _GRAPH,
     "GET /nodes/{node}/qemu/{vmid}/rrddata": _HOUR,
@@ -251,7 +254,6 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
         ("GET /cluster/backup/{id}", {"id": "made"}, {}),
         ("GET /cluster/backup/{id}/included_volumes", {"id": "made"}, {}),
         ("DELETE /cluster/backup/{id}", {"id": "made"}, {}),
-        ("PUT /cluster/confinement", {}, {"enabled": "0"}),
         ("PUT /cluster/options", {}, {"keyboard": "en-us", "next-id": "lower=200,upper=300"}),
         ("PUT /nodes/{node}/config", {}, {"description": "a node"}),
         ("DELETE /nodes/{node}/certificates/custom", {}, {}),
@@ -372,10 +374,23 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
     "POST /nodes/{node}/recover": "needs a dead node; test_node_recovery.py has one",
+    "PUT /cluster/confinement": "needs root; test_confinement_settings.py does it",
+    **{
+        f"{method} /nodes/{{node}}/storage/{{storage}}/recovery": "needs root; see test_disaster_choices.py"
+        for method in ("GET", "POST")
+    },
+    **{
+        f"POST /nodes/{{node}}/storage/{{storage}}/{name}": "needs a share; test_nfs_identity.py has one"
+        for name in ("accept", "relocate")
+    },
     "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",
     **dict.fromkeys(
         (
-            *(f"POST /cluster/upgrade{end}" for end in ("", "/plan", "/pause", "/resume", "/skip", "/abort")),
+            "POST /cluster/upgrade",
+            *(
+                f"POST /cluster/upgrade/{end}"
+                for end in ("plan", "pause", "resume", "skip", "accept", "abort")
+            ),
             *("POST /nodes/{node}/drain", "DELETE /nodes/{node}/drain", "POST /nodes/{node}/apt/upgrade"),
         ),
         "would change this machine; the tests in lab/upgrade have nodes",

@@ -29,6 +29,7 @@ from quorate.schema import Operation
 from tests.real.api.api_host import PASSWORDS, Reply, Session
 from tests.real.api.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
 from tests.real.api.generated_calls import (
+    HIDING,
     HISTORY,
     OUTSIDE,
     PLACES,
@@ -174,7 +175,8 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
     for name in harmful:
         # Mostly 403; some values are refused earlier, a body that is no JSON with 500 (pvecm 6.2).
         assert min(run.refusals[name]) >= 400, (name, run.refusals[name])
-        assert run.refusals[name][403] > 0 or name in SELDOM_VALID, (name, run.refusals[name])
+        refused = 404 if name in HIDING else 403
+        assert run.refusals[name][refused] > 0 or name in SELDOM_VALID, (name, run.refusals[name])
 
 
 def _generated(run: Run, chosen: set[str]) -> tuple[list[str], list[str]]:
