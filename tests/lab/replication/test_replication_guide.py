@@ -5,12 +5,15 @@ import pytest
 from lab.guests.checking_guest import check_disks, check_reports
 from lab.guests.ha import FAILOVER_SECONDS, HaCluster, HaVM
 from lab.roots.layer import HA_DAEMONS
+from quorate.guests.core.replicas.lock import MIGRATION_LOCK
 from tests.lab.guide import PAGES, Command, perform_and_count, read_guide
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.replication.support_replication import sh, wait_for_replica
 from tests.lab.storage.support_lvm import speed_up
 
 PROVOKED = "corosync-qdevice|space of storage|100-0: got unexpected replication job error"
+LONG_TOKEN = "the failure of one node may reset the others"
+"""User-Mode Linux needs a longer Corosync token than the watchdog allows with a QDevice."""
 UNUSED_SERVICES = ("pvestatd", "pveproxy", "pvedaemon", "pve-firewall")
 SPARE_SYSTEMD = "rm -f /etc/init.d/corosync-qdevice; sync"
 """In User-Mode Linux, reloads for an init script take minutes."""
@@ -56,6 +59,8 @@ def check_large_thin_volume_with_discards(source, target):
 @pytest.mark.parametrize("kernel", ["uml", "shared"])
 def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, record_property):
     allow_warnings(f"{NODE_FAILURE}|{PROVOKED}")
+    if kernel == "uml":
+        allow_warnings(LONG_TOKEN)
     guide = read_guide(PAGES / "replication.md")
     for step in guide.steps:
         if isinstance(step, Command):
@@ -88,8 +93,9 @@ def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, recor
         assert not vm.has_process(n1)
         assert "is not on local node" in sh(n1, "pvesr run --id 100-0", fails=True)
         step = vm.verify(n2)
+        sh(n2, "pvesr update 100-0 --schedule yearly")
+        sh(n2, f"flock {MIGRATION_LOCK.format(100)} true")  # wait for a scheduled run that has already begun
         assert "full sync" not in sh(n2, "pvesr run --id 100-0 --verbose; pvesr disable 100-0")
-        sh(n2, "flock /var/lock/pvesr.lck true")  # wait for a scheduled run that has already begun
         (volume,) = vm.volumes(n2)
         if kernel == "uml":
             assert "vm-100-lost-" in sh(n1, "lvs; lvchange -ay -K local/vm-100-disk-0")
