@@ -6,7 +6,7 @@ import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
-from quorate.cfs.client import Guest
+from quorate.cfs.client import Cfs, Guest
 from quorate.config.guest import GuestFile
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.snapshots import target
@@ -21,18 +21,32 @@ VOLUMES = (TREE, DISK)
 guest = SimpleNamespace(node="a", time=1000, last_sync=0)
 
 
+class SideCfs(Cfs):
+    """The node's real /etc/pve, except for the storage and the guest."""
+
+    def __init__(self, host):
+        super().__init__(host.settings, host.clock)
+        self.files = {
+            "storage.cfg": f"zfspool: zfs\n\tpool tank/{host.node}\n\tsparse 1\n".encode(),
+            f"nodes/{guest.node}/lxc/900.conf": b"",
+        }
+
+    def read(self, path):
+        return self.files[path] if path in self.files else super().read(path)
+
+    def read_fresh(self, path):
+        return self.files[path] if path in self.files else super().read_fresh(path)
+
+    def guests_fresh(self):
+        return {900: Guest(guest.node, "lxc")}
+
+
 class Side(Host):
     """A node whose storage "zfs" is the dataset ``tank/NODE``."""
 
     @property
     def cfs(self):
-        files = {"storage.cfg": f"zfspool: zfs\n\tpool tank/{self.node}\n\tsparse 1\n".encode()}
-        return SimpleNamespace(
-            read=lambda path: files.get(path, b""),
-            read_fresh=lambda _: b"",
-            require_quorate=lambda: None,
-            guests_fresh=lambda: {900: Guest(guest.node, "lxc")},
-        )
+        return SideCfs(self)
 
     def write(self, text):
         for file in self._files():
