@@ -90,10 +90,14 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     page.get_by_role("tab", name="Options").click()
     fill(act(person, "Options", "Console mode", "Edit"), {"Console mode": ["shell"]})
     submit(dialog, "Save")
-    expect(table_row(page, "Options", "Console mode")).to_contain_text("Pending")
+    expect(table_row(page, "Options", "Console mode")).to_contain_text("Root shell")
+    expect(table_row(page, "Options", "Console mode")).not_to_contain_text("Pending")
+    fill(act(person, "Options", "Terminals", "Edit"), {"Terminals": "3"})
+    submit(dialog, "Save")
+    expect(table_row(page, "Options", "Terminals")).to_contain_text("Pending")
     look_at(person, "container-options")
     submit(choose(page, vmid, "Reboot"), "Reboot")
-    expect(table_row(page, "Options", "Console mode")).not_to_contain_text("Pending", timeout=TASK_MS)
+    expect(table_row(page, "Options", "Terminals")).not_to_contain_text("Pending", timeout=TASK_MS)
 
     dialog = choose(page, vmid, "Migrate")
     expect(dialog).to_contain_text("Its disks are copied while it runs")
@@ -102,6 +106,7 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     config = n2.run(["pct", "config", vmid, "--current", "1"]).stdout
     assert "memory: 256\n" in config
     assert "cmode: shell\n" in config
+    assert "tty: 3\n" in config
 
     page.get_by_role("tab", name="Console").click()
     expect(page.get_by_text("Ctrl+Shift+Home leaves the terminal")).to_be_visible(timeout=TASK_MS)
