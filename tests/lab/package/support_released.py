@@ -32,6 +32,8 @@ def upgrade(node):
 
     Installing the package takes too long for CI; test_upgrade.py does that.
     """
+    if node.is_active("pve-health"):  # it loads most modules after a delay, and would mix the versions
+        node.systemctl("stop", "pve-health")
     node.run(["mount", "--bind", NEW_SOURCE, f"/{INSTALLED}/src"])
     node.run(["sh", "-c", f"tar -C {NEW_LAYER} -c --exclude=./opt . | tar -C / -x -h --no-overwrite-dir"])
     node.systemctl("daemon-reload")
