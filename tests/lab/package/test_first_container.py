@@ -20,7 +20,17 @@ from tests.lab.package.support_package import APT_SECONDS, SEEN, UNATTENDED, apt
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
 GUIDE = read_guide(PAGES / "first-container.md")
-ON_DEMAND = ("btrfs", "ceph", "open-iscsi", "pigz", "postfix", "restic", "virtiofsd", "zfs")
+ON_DEMAND = (
+    "btrfs",
+    "ceph",
+    "open-iscsi",
+    "pigz",
+    "postfix",
+    "proxmox-backup-client",
+    "restic",
+    "virtiofsd",
+    "zfs",
+)
 """Packages that quorate-full leaves to the administrator."""
 UEFI_VM = """
 qm create 100 --ostype win11 --machine q35 --bios ovmf --kvm 0 --cpu qemu64 --memory 256 \\
