@@ -180,8 +180,8 @@ from quorate.base.settings import Settings
 from quorate.tasks import run_foreground
 
 def work(_):
-    print("began", flush=True)
     try:
+        print("began", flush=True)
         time.sleep(60)
     finally:
         print("taken back")
