@@ -20,7 +20,7 @@ from quorate.revisions.database import (
     set_meta,
     transaction,
 )
-from quorate.revisions.events import BEGINNING, Author, Event, FileState, Notice, Snapshot
+from quorate.revisions.events import BEGINNING, SYNC, Author, Event, FileState, Notice, Snapshot
 from quorate.revisions.paths import guest_of, is_identity
 from quorate.revisions.verdicts import OPEN
 
@@ -155,6 +155,8 @@ class Writer:
         }
         number = insert(db, "gaps", gap)
         is_member = _CLUSTER in files and files[_CLUSTER].content is not None
+        # This node has applied these changes itself, and may be their only witness
+        is_own = snapshot.cause != SYNC and not gap["has_diverged"] and snapshot.version > start
         for new in changed:
             old = self._head(new.path)
             self._store(
@@ -165,7 +167,7 @@ class Writer:
                 verdict=OPEN if is_member and old.version and not is_identity(new.path) else None,
             )
             # When it was deleted is unknown. The nodes that saw the deletion answer for it.
-            self._set_head(new._replace(version=0) if new.content is None else new)
+            self._set_head(new._replace(version=0) if new.content is None and not is_own else new)
 
     def _compare(self, files: Iterable[FileState]) -> tuple[list[FileState], int]:
         changed, common = [], 0

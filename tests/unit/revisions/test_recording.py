@@ -152,7 +152,7 @@ def test_malformed_notice_is_ignored(node, key, value):
     assert not node.db.execute("SELECT * FROM changes").fetchall()
 
 
-def lose(node, mine, theirs, shared=()):
+def lose(node, mine, theirs, shared=(), *, is_killed=False):
     """Write ``shared`` on both sides, then split, and merge without a witness."""
     with closing(connect(None, create=True)) as db:
         winner = Node(db)
@@ -163,11 +163,19 @@ def lose(node, mine, theirs, shared=()):
     node.tree.feed.shared_version = node.tree.root.version
     for path, content in mine:
         node.apply(FsOp.DELETE, path) if content is None else node.put(path, content)
+    if is_killed:
+        node.tree.feed = Feed(node.tree.root, lambda _: None)
     node.store()
     node.tree.feed.replaced(node.tree.root, winner.tree.root, False)
     winner.tree.feed, node.tree = node.tree.feed, winner.tree
     node.store()
-    gaps.resolve(node.db, gaps.open_gaps(node.db)[0], [], None, are_all=False)
+    gaps.resolve(node.db, gaps.open_gaps(node.db)[is_killed], [], None, are_all=False)
+
+
+@pytest.mark.parametrize("mine", [b"other", None])
+def test_change_that_a_killed_daemon_had_not_recorded_is_listed_as_dropped(node, mine):
+    lose(node, [(VM, mine)], [], is_killed=True)
+    assert [each.edit[1:3] for each in losses.local_losses(node.db)] == [(b"first", mine)]
 
 
 @pytest.mark.parametrize("mine", [b"first", b"other"])
