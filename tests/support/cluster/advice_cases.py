@@ -132,7 +132,8 @@ PROVOKED = {
             "vm 117; qm start 117; pvesm alloc local 117 vm-117-disk-1.raw 1M;"
             " conf qemu-server/117.conf 'scsi1: local:117/vm-117-disk-1.raw'",
         ),
-        Fault("VM_UNCONFINED", "VM 109", "vm 109; qm start 109; qm confinement set 109 on", decide()),
+        # Accepted, because a VM without an operating system cannot be rebooted
+        Fault("VM_UNCONFINED", "VM 109", "vm 109; qm start 109; qm confinement set 109 on", {"decide": 2}),
         Fault(
             "CT_STRAY",
             "CT 118",

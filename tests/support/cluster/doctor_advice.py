@@ -60,22 +60,29 @@ def repair(nodes, node, code):
     wait_for_report(node, lambda report: not found(report) and not report["unchecked"], f"{code} to clear")
 
 
+def _split(line):
+    """Return the node that a line of advice names, if any, and its command."""
+    return re.fullmatch(r"(?:(\S+)# )?(.*)", line).groups()
+
+
 def follow_advice(nodes, node, findings, *, decide=False, destroy=False, loses=(), values=None):
     """Type the advice that ``node`` has printed, and require that no volume or backup is gone but ``loses``.
 
-    ``decide``: also type each finding's first command that is commented out, with ``values`` for its words in
-    capitals. ``destroy``: also type the destructive ones. Return the output.
+    ``decide``: also type each finding's first (or n-th) command that is commented out, with ``values`` for
+    its words in capitals. ``destroy``: also type the destructive ones. Return the output.
     """
     before, output = _stored_data(nodes), []
 
     def type_lines(here, finding, rounds):
         assert rounds, "the advice goes in circles"
-        lines, is_undecided = advice_lines(finding["commands"], finding["destructive"]), decide
+        lines = advice_lines(finding["commands"], finding["destructive"])
+        options = [each for each in lines if each in finding["commands"] and _split(each)[1].startswith("#")]
+        chosen = options[decide - 1 : decide] if decide else []
         for line in lines + [each["command"] for each in finding["destructive"] if destroy]:
-            name, command = re.fullmatch(r"(?:(\S+)# )?(.*)", line).groups()
+            name, command = _split(line)
             (target,) = (each for each in nodes if (name or here.name) in (each.name, each.address()))
-            if is_undecided and line in finding["commands"] and command.startswith("#"):
-                command, is_undecided = uncomment(command, values), False
+            if line in chosen:
+                command = uncomment(command, values)
             if command == "pvecm doctor":
                 for each in run_doctor(target)["troubles"]:
                     type_lines(target, each, rounds - 1)
