@@ -155,6 +155,7 @@ def test_tenant_sees_and_reverts_only_what_it_may(lab):
         )
 
     api("PUT", "nodes/n1/qemu/400/config?cores=2")
+    sh(n1, "sleep 1")  # a record from a guest's first second may be its predecessor's, and is hidden
     api("POST", "nodes/n1/qemu/400/status/start")
     start, cores, memory, create = api("GET", "cluster/history/changes")["data"]["changes"]
     assert (start["user"], start["result"][:8]) == ("ann@pve!ci", "refused:")
