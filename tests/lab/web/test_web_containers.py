@@ -121,6 +121,8 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     fill(act(person, "Resources", "Root disk", "Resize"), {"Grow by (GiB)": "1"})
     submit(dialog, "Resize")
     expect(table_row(page, "Resources", "Root disk")).to_contain_text("2.0 GiB", timeout=TASK_MS)
+    # The config has the new size before the file system has grown
+    n2.run(["flock", f"/run/lock/lxc/pve-config-{vmid}.lock", "true"], timeout=TASK_MS / 1000)
     # Without Pool.Audit, the dialog has to find the user's pool in the permissions
     fill(choose(page, vmid, "Clone"), {"ID of the new container": f"{vmid}0", "Pool": ["dev"]})
     submit(dialog, "Clone")
