@@ -166,7 +166,7 @@ class Writer:
                 change=derived_id(start, snapshot.version, now),
                 verdict=OPEN if is_member and old.version and not is_identity(new.path) else None,
             )
-            # When it was deleted is unknown. The nodes that saw the deletion answer for it.
+            # Otherwise, when it was deleted is unknown. The nodes that saw the deletion answer for it.
             self._set_head(new._replace(version=0) if new.content is None and not is_own else new)
 
     def _compare(self, files: Iterable[FileState]) -> tuple[list[FileState], int]:
