@@ -270,6 +270,24 @@ def test_damage_counts_under_each_name_of_the_repository(node):
     sh(node, "pvesm remove one; pvesm remove two")
 
 
+@pytest.mark.parametrize("options", ["", "--append-only 1"], ids=["normal", "append-only"])
+def test_damage_stays_with_its_copy_when_disks_are_rotated(node, options):
+    add_repository(node, "usb", "/srv/usb", options)
+    (vm := Vm(node, storage="usb")).write_noise(0, 1)
+    volid = vm.back_up()
+    sh(node, "cp -a /srv/usb /srv/away")
+    pack = damage_largest_pack(node, "/srv/usb")
+    sh(node, f"pvesm verify-backup {volid}", fails=True)
+    swap = "mv /srv/usb /srv/between; mv /srv/away /srv/usb; mv /srv/between /srv/away"
+    sh(node, f"{swap}; pvesm maintain usb; pvesm list usb")
+    assert "is damaged" not in maintenance_status(node, "usb")
+    assert "the repository is damaged" in vm.sh(f"{swap}; vzdump $id --storage usb")
+    assert "is damaged" in protection(node, vm.vmid)["backup"]["text"]
+    sh(node, f"cp intact-pack {pack}; pvesm maintain usb; pvesm list usb")
+    assert "is damaged" not in maintenance_status(node, "usb")
+    sh(node, "pvesm remove usb; rm -r /srv/usb /srv/away /etc/pve/priv/storage/usb.* 2>/dev/null || :")
+
+
 def overwrite(path, offset=20):
     return f"echo bad | dd of={path} bs=1 seek={offset} conv=notrunc"
 

@@ -14,6 +14,7 @@ from quorate.config.storage import Storage
 from quorate.doctor.checks.repositories import check_repository_records
 from quorate.node.host import Host
 from quorate.storage.backends.restic import repository as repositories
+from quorate.storage.backends.restic.catalog import parse_catalog
 from quorate.storage.backends.restic.process import Call, ResticError
 from quorate.storage.backends.restic.state import hand_over_damage, read_state, write_state
 
@@ -193,3 +194,14 @@ def test_storage_that_is_being_added_is_not_dropped(world, age, codes):
 def test_record_keeps_unknown_keys():
     state = parse_state(b'{"version": 1, "later": [1]}').after_failed_read("x", 1)
     assert json.loads(state.to_bytes())["later"] == [1]
+
+
+def test_markers_count_until_they_are_cleared_and_not_in_a_copy():
+    snapshots = [
+        {"id": "a", "tags": ["quorate-damage"]},
+        {"id": "b", "tags": ["quorate-damage"]},
+        {"id": "c", "tags": ["quorate-damage", "clears=a"]},
+        {"id": "d", "tags": ["quorate-damage"], "original": "e"},
+        {"id": "f", "tags": None},
+    ]
+    assert parse_catalog(snapshots).damage_markers == (["b"], ["a", "b", "c"])

@@ -12,6 +12,7 @@ from quorate.backup.errors import BackupError
 from quorate.backup.restic.adoption import adopt_snapshots
 from quorate.config.backup.repository import DEFAULT_VERIFY_DAYS, RepositoryState
 from quorate.storage.backends.restic.catalog import Catalog
+from quorate.storage.backends.restic.damage_markers import Markers
 from quorate.storage.backends.restic.process import Call, ResticError, summarize
 from quorate.storage.backends.restic.records import plan_merge
 from quorate.storage.backends.restic.repository import Repository
@@ -136,9 +137,10 @@ class _Maintenance:
             batch = snapshots[first : first + MAX_ARGUMENTS]
             self._run(f"forget {len(batch)} snapshot(s)", "forget", "--quiet", *batch)
         # It only warns of a snapshot that it could not remove
-        if snapshots and (
-            left := {*snapshots} & {*(catalog := self._repository.read_catalog()).obsolete, *catalog.records}
-        ):
+        if not snapshots:
+            return
+        catalog = self._repository.read_catalog()
+        if left := {*snapshots} & {*catalog.obsolete, *catalog.records, *catalog.damage_markers.snapshots}:
             raise BackupError(
                 f"the server has kept {len(left)} snapshot(s): if it forbids deleting, set 'append-only'"
             )
@@ -181,9 +183,11 @@ class _Maintenance:
         aliases = {
             name: each for name, each in self._damaged_aliases().items() if self._reads_files_of(name, each)
         }
-        if self._verify_all or aliases or state.damage:
+        if self._verify_all or aliases or state.damage or catalog.damage_markers.active:
             subset = _ALL if self._verify_all or aliases else state.damaged_subset or _ALL
             self._check(subset, catalog, state)
+            if self._state().failed_reads == state.failed_reads:
+                self._clear_markers(catalog.damage_markers)
             for name, before in aliases.items():
                 update_state(self._host.cfs, name, partial(_clear_damage, before))
             progress = {"verified": self._now, "subsets_read": 0} if subset == _ALL else {}
@@ -205,6 +209,13 @@ class _Maintenance:
             self._check(f"{number}/{days}", catalog, state)
             verified = started if number == days else state.verified
             self._update(subsets=days, subsets_read=number, round_started=started, verified=verified)
+
+    def _clear_markers(self, markers: Markers) -> None:
+        if self._repository.is_append_only:
+            if markers.active:
+                self._repository.clear_markers(markers.active)
+        else:
+            self._forget(markers.snapshots)
 
     def _check(self, subset: str, catalog: Catalog, before: RepositoryState) -> None:
         """``subset``: empty to read no data."""
@@ -233,6 +244,7 @@ class _Maintenance:
                 damaged_subset=subset,
                 failed_reads=0,
             )
+            self._repository.mark_damaged()
             packs = sorted({*_PACK.findall(err.messages)})
             names = [] if "error for tree" in err.messages else self._users_of(packs, catalog)
             self._update(damaged=names if len(names) <= MAX_NAMED else [])

@@ -17,6 +17,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from quorate.storage.archive_names import parse_snapshot_name
+from quorate.storage.backends.restic.damage_markers import Markers, parse_markers
 
 DATA_TAG: Final = "quorate"
 RECORD_TAG: Final = "quorate-record"
@@ -95,6 +96,7 @@ class Catalog:
     """Of all snapshots with data."""
     orphans: Sequence[Backup] = ()
     """What the `unrecorded` snapshots claim to be, except those that are known to have failed."""
+    damage_markers: Markers = field(default_factory=Markers)
 
 
 def parse_catalog(snapshots: Sequence[Mapping[str, Any]], *, is_append_only: bool = False) -> Catalog:
@@ -132,6 +134,7 @@ def parse_catalog(snapshots: Sequence[Mapping[str, Any]], *, is_append_only: boo
         records=records,
         trees=frozenset(trees.values()),
         orphans=[each for each in drafts if each and each.name not in backups],
+        damage_markers=parse_markers(snapshots),
     )
 
 

@@ -20,6 +20,7 @@ from quorate.storage.backends.restic.cache import count_cached, evict_corrupt_fi
 from quorate.storage.backends.restic.catalog import FAILED_TAG, Backup, Catalog, parse_catalog
 from quorate.storage.backends.restic.connection import Connection
 from quorate.storage.backends.restic.damage import omits_snapshots, skips_corrupt_snapshot
+from quorate.storage.backends.restic.damage_markers import marker_arguments
 from quorate.storage.backends.restic.last_contact import record_contact
 from quorate.storage.backends.restic.process import (
     QUERY_TIMEOUT,
@@ -29,7 +30,7 @@ from quorate.storage.backends.restic.process import (
     execute,
     summarize,
 )
-from quorate.storage.backends.restic.state import read_record, update_state
+from quorate.storage.backends.restic.state import read_record, read_state, update_state
 from quorate.storage.names import StorageError, VolumeMissingError
 
 LOCK_TIMEOUT: Final = 60.0
@@ -108,6 +109,23 @@ class Repository:
                 f" once /etc/pve is writable, run 'pvesm maintain {self.name} --verify-all 1'"
             )
 
+    def mark_damaged(self) -> None:
+        """Leave a marker in the repository itself, if it is writable. Never waits for a lock."""
+        if self._catalog and self._catalog.damage_markers.active:
+            return
+        try:
+            self._execute(self._marker_call("mark the repository as damaged"), None)
+        except StorageError as err:
+            self.say(f"only this cluster knows that this copy of the repository is damaged: {err}")
+
+    def clear_markers(self, markers: Sequence[str]) -> None:
+        """For an append-only repository; others forget them."""
+        self.run(self._marker_call("mark the repository as repaired", markers))
+
+    def _marker_call(self, what: str, clears: Sequence[str] = ()) -> Call:
+        arguments = marker_arguments(token := secrets.token_hex(8), clears)
+        return Call(what, arguments, stdin=token.encode(), timeout=QUERY_TIMEOUT, records_damage=False)
+
     def check_cache(self) -> bool:
         """Evict the corrupt files from this node's cache; return whether there were any."""
         self._has_checked_cache = True
@@ -142,6 +160,7 @@ class Repository:
             if call.records_damage and err.is_damage:
                 # Without restic's messages: they name the guest's files, and auditors see the record
                 self.record_damage(f"a read on {self.host.node} has met corrupt or missing data")
+                self.mark_damaged()
             raise
 
     @cached_property
@@ -166,6 +185,7 @@ class Repository:
         ``is_writing``: take a lock, and so wait for the maintenance and fail if nothing can be saved.
         ``limit``: seconds in total. The next listing continues from what this one has fetched.
         """
+        was_damaged = self._is_damage_recorded()  # first: a maintenance clears the marker, then the record
         try:
             catalog = self._list([] if is_writing else ["--no-lock"], timeout, limit)
         except StorageError as err:
@@ -173,10 +193,18 @@ class Repository:
             raise
         self._record_contact("")
         self._catalog, self._backups = catalog, dict(catalog.backups)
+        if catalog.damage_markers.active and not was_damaged and not self._is_damage_recorded():
+            self.record_damage("this copy of the repository was found damaged, and not verified since")
         with suppress(CfsError, OSError, ResticError):  # the next listing tries again
             if not read_record(self.host.cfs, self.name).repository_id and self.host.cfs.quorate():
                 self.identify(timeout)
         return catalog
+
+    def _is_damage_recorded(self) -> bool:
+        try:
+            return bool(read_state(self.host.cfs, self.name).damage)
+        except (CfsError, OSError):
+            return False
 
     def snapshots_of(self, backup: Backup) -> list[str]:
         """Return the IDs of a backup's snapshot and records, as of the last `read_catalog`."""
