@@ -200,6 +200,9 @@ def _add_lab(parser: argparse.ArgumentParser) -> None:
         "--zfs", action="store_true", help="add ZFS to --kernel qemu (compiled on first use)"
     )
     command.add_argument("--ceph", action="store_true", help="add Ceph's packages (installed on first use)")
+    command.add_argument(
+        "--package", action="append", metavar="NAME", help="add a Debian package to all nodes"
+    )
     command.add_argument("--plain", action="store_true", help="plain Debian hosts, without quorate")
     command.add_argument("--release", choices=list(RELEASES), help="the nodes' Debian (this machine's)")
     command.set_defaults(handler=_lab_up)

@@ -111,6 +111,7 @@ def up(arguments: argparse.Namespace) -> int:
         memory=arguments.memory,
         zfs=arguments.zfs,
         ceph=arguments.ceph,
+        packages=arguments.package or (),
         release=arguments.release,
     )
     lab.start()  # shows the progress of what it builds on first use
