@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
+from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
 from quorate.cfs.guest_records.backup_status import (
@@ -18,7 +21,10 @@ from quorate.config.backup.status import (
     Failure,
     target_of,
 )
+from quorate.node.host import Host
 from quorate.storage.archive_names import parse_backup_name
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 
 MAX_ERROR: Final = 300
 
@@ -100,6 +106,24 @@ def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
         directory.label(name),
         lambda copy: replace(copy, time=time, archive=label, verified=None, disks=None),
     )
+
+
+def retract_file(host: Host, path: Path) -> None:
+    """`retract` an archive by its path. Also raises BackupError, StorageError and OSError."""
+    storage = recorded_storage(host, path)
+    is_shared = storage is not None and Storages(host).storage(storage).shared
+    retract(host.cfs, BackupDirectory(path.parent, storage), path.name, None if is_shared else host.node)
+
+
+def recorded_storage(host: Host, path: Path) -> str | None:
+    """Return the storage on which this file is its guest's last good backup, if there is one."""
+    if (name := parse_backup_name(path.name)) is None or name.vmid is None:
+        return None
+    for recorded in (each.archive or "" for each in read_status(host.cfs, name.vmid).copies()):
+        with suppress(StorageError, OSError):
+            if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
+                return target_of(recorded)
+    return None
 
 
 def _update_copy(cfs: Cfs, vmid: int, archive: str, change: Callable[[BackupStatus], BackupStatus]) -> None:

@@ -665,8 +665,8 @@ class Kind(Enum):
     )
     BACKUP_DAMAGED = (
         _WARNING,
-        "a backup has failed its server's verification",
-        "Other backups may share its damaged data. The guest's are not pruned until a later one has passed.",
+        "a backup has failed a verification or a restore",
+        "Check the storage, and back up again. On a Backup Server, other backups may share the damaged data.",
     )
     BACKUP_UNVERIFIED = (
         _WARNING,

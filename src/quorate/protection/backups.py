@@ -171,6 +171,6 @@ class Backups:
         problem = (
             "it is missing, has failed verification, or the storage lacks its key"
             if parse_server_name(file)
-            else "its file was not found"
+            else "its file is missing or damaged"
         )
         return place, problem if is_missing else None

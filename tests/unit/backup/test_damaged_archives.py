@@ -1,4 +1,4 @@
-"""An archive that has failed its verification takes no intact archive's place."""
+"""An archive that has failed a verification or a restore takes no intact archive's place."""
 
 import hashlib
 import io
@@ -6,10 +6,15 @@ import tarfile
 
 import pytest
 
+from quorate.backup import status
 from quorate.backup.archives.directory import BackupDirectory, checksum_line
 from quorate.backup.archives.file import ArchiveFile
 from quorate.backup.archives.reading import DamagedArchiveError
 from quorate.backup.archives.retention import Retention
+from quorate.backup.errors import BackupError
+from quorate.doctor.checks.archives import check_archives
+from quorate.node.host import Host
+from tests.unit.backup.backup_world import api as api, world as world
 
 LAST = Retention((("last", 1),))
 
@@ -47,3 +52,43 @@ def test_archive_counts_again_after_a_successful_verification(tmp_path):
     damage([archive(tmp_path, day) for day in (1, 2)][-1])
     ArchiveFile(archive(tmp_path, 2)).verify(print, 0)
     assert marks(tmp_path) == ["remove", "keep"]
+
+
+def recorded(world, day, content):
+    """Return a host, and a VM's archive with this content that is its last good backup."""
+    host, path = Host(settings=world.api.settings, node="n1"), world.old_backup(day)
+    path.write_bytes(content)
+    status.record_success(host.cfs, 100, day, f"nas:backup/{path.name}", "n1")
+    return host, path
+
+
+@pytest.mark.parametrize("content", [b"", b"VMA\0", b"\x1f\x8b cut short", bytes(9999)])
+def test_failed_restore_retracts_the_archive_and_health_reports_it(world, content):
+    older = world.old_backup(1)
+    host, path = recorded(world, 2, content)
+    with pytest.raises(BackupError), ArchiveFile(path).open_vm(host):
+        pass
+    assert status.read_status(host.cfs, 100).archive == f"nas:backup/{older.name}"
+    (trouble,) = check_archives(host)
+    assert (trouble.kind.name, path.name in trouble.evidence) == ("BACKUP_DAMAGED", True)
+    world.api("DELETE", f"/nodes/n1/storage/nas/content/nas:backup/{path.name}")
+    assert check_archives(host) == []
+
+
+def test_marked_archive_that_is_still_recorded_is_unavailable(world):
+    host, path = recorded(world, 2, b"")
+    BackupDirectory(world.dump).set_damaged(path.name, is_damaged=True)
+    assert {each.kind.name for each in check_archives(host)} == {"BACKUP_UNAVAILABLE", "BACKUP_DAMAGED"}
+
+
+def test_only_damage_marks_an_archive_in_a_restore(world):
+    host, path = Host(settings=world.api.settings, node="n1"), archive(world.dump, 1)
+    with pytest.raises(BackupError, match="pct restore"), ArchiveFile(path).open_vm(host):
+        pass
+    with pytest.raises(BackupError, match="No space"), ArchiveFile(path).open_container(host):
+        raise BackupError("No space left on device")
+    assert not BackupDirectory(world.dump).listing().damaged
+    path.write_bytes(path.read_bytes()[:600])
+    with pytest.raises(BackupError), ArchiveFile(path).open_container(host):
+        pass
+    assert BackupDirectory(world.dump).listing().damaged == {path.name}

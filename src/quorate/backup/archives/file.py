@@ -12,7 +12,11 @@ from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.reading import open_archive
 from quorate.backup.errors import BackupError
 from quorate.backup.interface import SavedContainer, SavedVm
+from quorate.backup.status import retract_file
+from quorate.backup.vma.layout import VmaError
+from quorate.base.errors import QuorateError
 from quorate.node.host import Host
+from quorate.storage.archive_names import parse_archive_name
 
 
 class ArchiveFile:
@@ -66,14 +70,40 @@ class ArchiveFile:
         from quorate.backup.archives.saved_vm import VmArchive
 
         with open_archive(self._path) as stream:
-            yield VmArchive(host, stream)
+            try:
+                yield VmArchive(host, stream)
+            except QuorateError as err:
+                if stream.has_bad_data or isinstance(err, VmaError):
+                    self._record_damage(host, "qemu")
+                raise
 
     @contextmanager
     def open_container(self, host: Host) -> Iterator[SavedContainer]:
         from quorate.backup.archives.saved_container import ContainerArchive
 
         with open_archive(self._path) as stream:
-            yield ContainerArchive(host, stream)
+            saved = None
+            try:
+                yield (saved := ContainerArchive(host, stream))
+            except QuorateError as err:
+                has_bad_head = saved is None and isinstance(err, BackupError) and not stream.has_stalled
+                if stream.has_bad_data or has_bad_head:
+                    self._record_damage(host, "lxc")
+                raise
+
+    def _record_damage(self, host: Host, kind: str) -> None:
+        """Treat it as after a failed verification, if its name says that it is a backup of this type."""
+        name = self._path and parse_archive_name(self._path.name)
+        if not name or name.kind != kind or name.started is None:
+            return
+        try:
+            self.store.set_damaged(self.name, is_damaged=True)
+        except BackupError as err:
+            host.out.warning(f"pruning will not know that the archive is damaged: {err}")
+        try:
+            retract_file(host, self._file)
+        except (QuorateError, OSError) as err:  # the restore's own error must still reach the user
+            host.out.warning(f"the damaged archive may still count as its guest's last good backup: {err}")
 
     def browser(self) -> NoReturn:
         raise BackupError(

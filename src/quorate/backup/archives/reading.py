@@ -50,6 +50,8 @@ class ArchiveStream(io.RawIOBase):
     def __init__(self, name: str, fd: int, stages: list[Stage], bwlimit: int) -> None:
         self.name = name
         self.has_stalled = False
+        self.has_bad_data = False
+        """A decompressor or the checksum has rejected it, or the storage could not deliver it."""
         self.progress: Callable[[int], None] | None = None
         self.checksum: str | None = None
         """Compared with what was read, at the end."""
@@ -102,8 +104,10 @@ class ArchiveStream(io.RawIOBase):
     def _check_end(self) -> None:
         for stage in reversed(self._stages):
             if (failure := stage.finish()) is not None:
+                self.has_bad_data = (stage.process.returncode or 0) > 0  # not if a signal has stopped it
                 raise BackupError(f"unable to read archive '{self.name}': {failure}")
         if self.checksum not in (None, self._digest.hexdigest()):
+            self.has_bad_data = True
             raise DamagedArchiveError(
                 f"archive '{self.name}' is damaged: its SHA-256 is not the one it was written with. Use"
                 f" another backup, or delete '{self.name}{CHECKSUM}' to accept the damage"

@@ -1,16 +1,25 @@
-"""Checks that each guest's last archive on each job's target still exists. Blocks on a hanging storage."""
+"""Checks that each guest's last archive on each job's target exists, and that none is marked as damaged.
+
+Blocks on a hanging storage.
+"""
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from quorate.backup.advice import backup_command
+from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.overview import read_protection
 from quorate.backup.status import read_status
 from quorate.config.backup.status import DIRECTORY
+from quorate.doctor.advice import Destructive
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
+from quorate.storage.archive_names import DAMAGED, ArchiveName, parse_archive_name
+from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
@@ -19,7 +28,8 @@ def check_archives(host: Host) -> list[Trouble]:
     """Check those of this node's guests, on its own and on shared storages. Raises CfsError, OSError."""
     if not host.cfs.exists(DIRECTORY):
         return []
-    return _missing(host, {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node})
+    local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
+    return [*_missing(host, local), *_damaged(host, local)]
 
 
 def check_left_archives(host: Host) -> list[Trouble]:
@@ -40,6 +50,47 @@ def check_left_archives(host: Host) -> list[Trouble]:
     )
 
 
+def _damaged(host: Host, vmids: set[int]) -> Iterator[Trouble]:
+    """Report the marked archives on the targets that these guests use."""
+    users: dict[str, set[int]] = {}
+    for guest in read_protection(host.settings, vmids) if vmids else ():
+        for target in filter(None, {guest.backup.target, *guest.jobs_by_target()}):
+            users.setdefault(target, set()).add(guest.vmid)
+    for target, guests in sorted(users.items()):
+        found: dict[int, list[str]] = {}
+        for name, label in _marked(host, target):
+            if name.vmid in guests:
+                found.setdefault(name.vmid, []).append(shlex.quote(label))
+        for vmid, labels in found.items():
+            evidence = f"guest {vmid}: {labels[-1]}" + (f" and {len(labels) - 1} more" if labels[1:] else "")
+            removal = Destructive(
+                f"{'rm' if target.startswith('/') else 'pvesm free'} {labels[-1]}",
+                "the guest has a newer backup",
+                "what is intact in that archive",
+            )
+            verify = (f"pvesm verify-backup {labels[-1]}  # ends this finding if the archive is intact",)
+            yield Trouble(
+                Kind.BACKUP_DAMAGED, evidence, verify, f"guest/{vmid}", target, destructive=(removal,)
+            )
+
+
+def _marked(host: Host, target: str) -> list[tuple[ArchiveName, str]]:
+    """Return a target's damaged archives with their volume IDs or paths, oldest first."""
+    if target.startswith("/"):
+        store = BackupDirectory(Path(target))
+    else:
+        try:
+            driver = Storages(host).driver(target)
+        except StorageError:  # the guest's protection shows that
+            return []
+        if not isinstance(driver, DirectoryDriver):
+            return []
+        store = BackupDirectory(driver.content_directory("backup"), target)
+    files = (each.with_suffix("") for each in sorted(store.path.glob(f"*{DAMAGED}")))
+    names = (parse_archive_name(each.name) for each in files if each.exists())
+    return [(name, store.label(name.name)) for name in names if name is not None]
+
+
 def _missing(host: Host, vmids: set[int]) -> list[Trouble]:
     if not vmids:
         return []
@@ -58,12 +109,15 @@ def _missing(host: Host, vmids: set[int]) -> list[Trouble]:
         with suppress(StorageError):  # the guest's protection shows a storage that was removed
             path = Path(archive if archive.startswith("/") else storages.path(archive))
             # Read again: a new backup may have pruned it meanwhile
-            if not path.exists() and status in read_status(host.cfs, vmid).copies():
-                evidence = f"guest {vmid}: '{archive}' was not found on {host.node}"
+            is_damaged = path.with_name(path.name + DAMAGED).exists()
+            if (is_damaged or not path.exists()) and status in read_status(host.cfs, vmid).copies():
+                problem = "is damaged" if is_damaged else "was not found"
+                evidence = f"guest {vmid}: '{archive}' {problem} on {host.node}"
                 options = guest.options_on(status.target)
                 commands = (
                     "pvesm status",
-                    f"{guest.node}# {backup_command(vmid, status.target, options)}  # if it was deleted",
+                    f"{guest.node}# {backup_command(vmid, status.target, options)}"
+                    + ("" if is_damaged else "  # if it was deleted"),
                 )
                 troubles.append(
                     Trouble(Kind.BACKUP_UNAVAILABLE, evidence, commands, f"guest/{vmid}", status.target)

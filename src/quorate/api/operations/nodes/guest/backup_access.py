@@ -12,7 +12,7 @@ from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, Store, read_stamps
 from quorate.backup.errors import BackupError
-from quorate.backup.status import read_status, record_success
+from quorate.backup.status import record_success, recorded_storage
 from quorate.backup.stores import AnyBackup, as_backup, repository_of
 from quorate.cfs.guest_records.identity import after_restore, read_identity
 from quorate.guests.core.config.store import ConfigStore
@@ -22,7 +22,7 @@ from quorate.schema import VERIFICATION_FAILED, All, ApiError, Context
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access, missing_for_former_guest
 from quorate.storage.archive_names import backup_file, parse_backup_name
-from quorate.storage.names import StorageError, parse_name, parse_volume_id
+from quorate.storage.names import parse_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 READ_BACKUP: Final = All(
@@ -130,10 +130,4 @@ def require_options(ctx: Context, values: Mapping[str, Any]) -> None:
 
 def _storage_of(host: Host, volume: str, path: Path) -> str | None:
     """Return the storage of a volume ID, or of a path that is its guest's last good backup."""
-    name = parse_backup_name(path.name)
-    if ":" not in volume.partition("/")[0] and name is not None and name.vmid is not None:
-        for recorded in (each.archive or "" for each in read_status(host.cfs, name.vmid).copies()):
-            with suppress(StorageError, OSError):
-                if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
-                    volume = recorded
-    return volume.partition(":")[0] if ":" in volume.partition("/")[0] else None
+    return volume.partition(":")[0] if ":" in volume.partition("/")[0] else recorded_storage(host, path)
