@@ -217,3 +217,10 @@ def test_unknown_name_in_sync_attributes_is_only_a_warning():
     config, outcome = merged(listing=listing, sync_attributes="phone=mobile,email=mail")
     assert config.users["o'lee@corp"].email == "a@example.org"
     assert ["'phone'" in text for text in outcome.warnings if "not in the directory" not in text] == [True]
+
+
+def test_members_leave_a_group_whose_name_a_longer_realm_has_taken():
+    text = USERS.replace("ops-eu-corp:bob@pve", "ops-eu-corp:ann@corp,bob@pve,old@corp")
+    config, outcome = merged(listing=Listing(LISTING.users, [team("ops-eu", "ann", "new")]), text=text)
+    assert config.groups["ops-eu-corp"].users == {"ann@corp", "bob@pve"}
+    assert outcome.ambiguous_groups == ["ops-eu-corp"]

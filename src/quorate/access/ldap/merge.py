@@ -141,11 +141,14 @@ class _Merge:
         config, suffix = self._config, f"-{self._realm.name}"
         userids = {comparable(entry.dn.encode()): userid for userid, entry in users.items()}
         found: dict[str, set[str]] = {}
-        ambiguous = set()
+        ambiguous, shadowed = set(), dict[str, set[str]]()
         for entry, members in groups:
             name = self._group_name(entry) + suffix
             if name == suffix or not _GROUP_ID.fullmatch(name) or name.endswith(foreign):
                 self._warn(f"skipped '{entry.dn}': '{name}' is no valid name for a group of this realm")
+                if name in config.groups and name.endswith(foreign):
+                    listed = {userids.get(comparable(member), "") for member in members}
+                    shadowed.setdefault(name, set()).update(listed)
                 continue
             if name in found:
                 self._warn(
@@ -164,6 +167,8 @@ class _Merge:
             elif name in config.groups:  # adding would give one group's members the other's privileges
                 self._set_group(name, listed & config.groups[name].users)
                 self.outcome.ambiguous_groups.append(name)
+        for name, listed in shadowed.items():
+            self._shrink_shadowed(name, listed)
         if "acl" in self._options.removals:
             self._remove_rules("groups", vanished)
         for name in sorted(vanished) if "entry" in self._options.removals else ():
@@ -174,6 +179,15 @@ class _Merge:
             if any(userid.endswith(self._suffix) for userid in config.groups[name].users):
                 self._warn(f"group '{name}' is not in the directory, but its members keep its permissions")
                 self.outcome.vanished_groups.append(name)
+
+    def _shrink_shadowed(self, name: str, listed: set[str]) -> None:
+        """The name is another realm's now, but this realm's members must still be able to leave the group."""
+        group = self._config.groups[name]
+        if own := {userid for userid in group.users if userid.endswith(self._suffix)}:
+            self.outcome.ambiguous_groups.append(name)
+        if own - listed:
+            self._config.groups[name] = replace(group, users=group.users - (own - listed))
+            self.outcome.changes.append(f"updating group '{name}'")
 
     def _set_group(self, name: str, members: set[str]) -> None:
         old = self._config.groups.get(name)

@@ -73,3 +73,11 @@ def test_own_options_stay_out_of_the_shared_file_and_with_their_provider(world):
     assert "allow-unverified-email" not in read(world)
     world.call(f"DELETE {ONE}", realm="corp")
     assert not own.exists()
+
+
+def test_new_realm_cannot_take_over_the_group_of_another(world):
+    add(world, LDAP)
+    (world.mount / "user.cfg").write_text("user:ben@corp:1:0::::::\ngroup:adm-us-corp:ben@corp::\n")
+    with pytest.raises(ApiError, match="group 'adm-us-corp' of realm 'corp' would belong to"):
+        world.call("POST /access/domains", realm="us-corp", **LDAP)
+    world.call("POST /access/domains", realm="de-corp", **LDAP)

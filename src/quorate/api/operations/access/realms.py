@@ -189,6 +189,7 @@ def _create(
             raise ChangeError(f"authentication domain '{realm}' already exists")
         if type not in _FOREIGN:
             raise ChangeError(f"realms of type '{type}' exist already and cannot be created")
+        _refuse_taking_groups(directory_of(ctx.settings).users, realm, realms)
         realms[realm] = Realm(type)
         _set(realms, realm, options)
         write_bind_password(ctx.settings, realm, password or None)  # also drops that of an earlier realm
@@ -198,6 +199,17 @@ def _create(
             f"the users of an earlier realm '{realm}' ({len(inherited)}) have their permissions and API"
             " tokens again: remove them with 'pveum user delete' if this is another provider"
         )
+
+
+def _refuse_taking_groups(config: UserConfig, new: str, realms: Mapping[str, Realm]) -> None:
+    """A synced group is named ``NAME-REALM``, and belongs to the longest realm that fits."""
+    for old in (name for name, each in realms.items() if new.endswith(f"-{name}") and each.type in _FOREIGN):
+        for name, group in sorted(config.groups.items()):
+            if name.endswith(f"-{new}") and any(userid.endswith(f"@{old}") for userid in group.users):
+                raise ChangeError(
+                    f"group '{name}' of realm '{old}' would belong to realm '{new}', and '{old}' could no"
+                    " longer remove its members: choose another name for the realm"
+                )
 
 
 def _update(
