@@ -9,7 +9,8 @@ from typing import Any, Final
 from quorate.config.backup.options import as_text
 
 INHERITED: Final = ("script", "exclude-path", "stdexcludes", "compress", "bwlimit", "tmpdir", "fleecing")
-"""The options that the command takes from the job. Not ``mode``: pasted advice must shut no guest down."""
+"""The options that the command takes from the job. Not ``mode``: pasted advice must shut no guest down,
+whatever the job or vzdump.conf says."""
 
 
 def backup_command(vmid: int, storage: str = "STORAGE", job: Mapping[str, Any] | None = None) -> str:
@@ -22,4 +23,4 @@ def backup_command(vmid: int, storage: str = "STORAGE", job: Mapping[str, Any] |
         if job and key in job:
             for text in job[key] if key == "exclude-path" else [as_text(key, job[key])]:
                 argv += [f"--{key}", text]
-    return f"vzdump {vmid} --prune-backups keep-all=1 {shlex.join(argv)}"
+    return f"vzdump {vmid} --mode snapshot --prune-backups keep-all=1 {shlex.join(argv)}"

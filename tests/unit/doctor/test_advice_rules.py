@@ -30,7 +30,7 @@ DELETES = re.compile(
     r"\b(rm|lvremove|blkdiscard|umount|destroy|delsnapshot|free|forget|rollback|accept-loss) "
     r"|--vacuum|--op delete"
     r"|pvesr delete (?!.*--keep)|delnode (?!.*--plan)|pvecm add|(qm|pct) set .*--delete"
-    r"|^vzdump \d(?!.*keep-all=1)"
+    r"|^vzdump \d(?!.*--mode snapshot .*keep-all=1)"
 )
 PLACEHOLDERS = {
     "ADDRESS": "10.0.0.9",

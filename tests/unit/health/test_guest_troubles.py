@@ -35,7 +35,9 @@ def test_suggested_backup_prunes_nothing(volid, storage):
     backup = answers.Answer("warning", "without scsi1", "BACKUP_NONE", {"volid": volid})
     guests = {100: Assessment(answers.not_asked("no HA"), backup)}
     (trouble,) = guest_troubles(guests, {100: "n1"}, (), is_quorate=True)
-    assert trouble.commands[-1].endswith(f" vzdump 100 --prune-backups keep-all=1 --storage {storage}")
+    assert trouble.commands[-1].endswith(
+        f" vzdump 100 --mode snapshot --prune-backups keep-all=1 --storage {storage}"
+    )
 
 
 def test_no_backup_to_a_removed_storage_is_suggested():
