@@ -205,3 +205,8 @@ def test_markers_count_until_they_are_cleared_and_not_in_a_copy():
         {"id": "f", "tags": None},
     ]
     assert parse_catalog(snapshots).damage_markers == (["b"], ["a", "b", "c"])
+
+
+def test_pack_is_named_once():
+    messages = "Load(<data/04304d7538>, 0, 0) failed\npack 04304d7538aa does not match\npack 12345678 is bad"
+    assert maintenance._damaged_packs(messages) == ["04304d7538aa", "12345678"]

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from typing import Any, Final
 
 from quorate.backup.errors import BackupError
@@ -58,6 +59,12 @@ def _clear_damage(before: RepositoryState, state: RepositoryState) -> Repository
     """Keep damage that was met after ``before``."""
     is_same = (state.failed_reads, state.damage_found) == (before.failed_reads, before.damage_found)
     return state.without_damage() if is_same else state
+
+
+def _damaged_packs(messages: str) -> list[str]:
+    """restic names a pack by its whole ID in some messages, and by a prefix in others."""
+    names = sorted({*_PACK.findall(messages)})
+    return [name for name, after in pairwise([*names, ""]) if not after.startswith(name)]
 
 
 class _Maintenance:
@@ -245,7 +252,7 @@ class _Maintenance:
                 failed_reads=0,
             )
             self._repository.mark_damaged()
-            packs = sorted({*_PACK.findall(err.messages)})
+            packs = _damaged_packs(err.messages)
             names = [] if "error for tree" in err.messages else self._users_of(packs, catalog)
             self._update(damaged=names if len(names) <= MAX_NAMED else [])
             for line in (
