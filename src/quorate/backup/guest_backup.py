@@ -13,7 +13,14 @@ from typing import Final
 
 from quorate.backup import journal, sources, status
 from quorate.backup.archives import leftovers
-from quorate.backup.archives.directory import WORK_DIR, BackupDirectory, checksum_line, partial_name
+from quorate.backup.archives.damage import with_recorded_damage
+from quorate.backup.archives.directory import (
+    WORK_DIR,
+    BackupDirectory,
+    checksum_line,
+    partial_name,
+    size_line,
+)
 from quorate.backup.archives.origin import Origin, origin_of, own_archives
 from quorate.backup.archives.retention import Retention
 from quorate.backup.archives.writing import TargetStalledError, open_sink
@@ -187,7 +194,7 @@ class GuestBackup:
                 directory.has_stalled = True
             raise
         if directory is not None and isinstance(target, Path):
-            directory.publish(target, self._name, self._companions(written.sha256))
+            directory.publish(target, self._name, self._companions(written.sha256, written.size))
             self.log.info(f"archive file size: {format_size(written.size)}")
         self._published(written.size)
 
@@ -296,9 +303,9 @@ class GuestBackup:
                     " To keep them all, use '--prune-backups keep-all=1', or make this backup protected."
                 )
 
-    def _companions(self, sha256: str) -> dict[str, bytes]:
+    def _companions(self, sha256: str, size: int) -> dict[str, bytes]:
         notes, protected = self._annotations()
-        files = {archive_names.CHECKSUM: checksum_line(self._name, sha256) + self._stamp}
+        files = {archive_names.CHECKSUM: checksum_line(self._name, sha256) + self._stamp + size_line(size)}
         if notes is not None:
             files[archive_names.NOTES] = notes.encode("utf-8", "replace")
         return {**files, archive_names.PROTECTED: b""} if protected else files
@@ -324,7 +331,7 @@ class GuestBackup:
         if directory is None or not retention.rules or not self._context.options["remove"]:
             return
         self.log.info(f"prune older backups with retention: {retention.to_text(', ')}")
-        listing = directory.listing(self._kind, self._vmid)
+        listing = with_recorded_damage(self._host.cfs, directory, directory.listing(self._kind, self._vmid))
         listing = own_archives(self._origin, directory, listing, self.log.info)
         # Archives from the future, after a clock was wrong, must not displace the new one
         count = directory.prune(listing, retention, self.log.info, spare=self._name)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from quorate.backup.archives.damage import with_recorded_damage
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
@@ -91,7 +92,7 @@ def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
     # A recorded node name that matches no member is this node's name from before a rename
     if node not in (None, status.node) and status.node in cfs.members().nodes:
         return
-    listing = directory.listing(archive.kind, archive.vmid)
+    listing = with_recorded_damage(cfs, directory, directory.listing(archive.kind, archive.vmid))
     if (origin := read_origin(cfs, archive.vmid)) is not None:
         listing = own_archives(origin, directory, listing)
     earlier = [

@@ -7,7 +7,8 @@ import tarfile
 import pytest
 
 from quorate.backup import status
-from quorate.backup.archives.directory import BackupDirectory, checksum_line
+from quorate.backup.archives.damage import forget_recorded
+from quorate.backup.archives.directory import BackupDirectory, checksum_line, size_line
 from quorate.backup.archives.file import ArchiveFile
 from quorate.backup.archives.reading import DamagedArchiveError
 from quorate.backup.archives.retention import Retention
@@ -91,4 +92,43 @@ def test_only_damage_marks_an_archive_in_a_restore(world):
     path.write_bytes(path.read_bytes()[:600])
     with pytest.raises(BackupError), ArchiveFile(path).open_container(host):
         pass
+    assert BackupDirectory(world.dump).listing().damaged == {path.name}
+
+
+def test_damage_on_a_read_only_storage_is_kept_in_the_cluster(world, monkeypatch):
+    def refuse(*_, **__):
+        raise BackupError("Read-only file system")
+
+    older = world.old_backup(1)
+    host, path = recorded(world, 2, b"VMA\0")
+    monkeypatch.setattr(BackupDirectory, "set_damaged", refuse)
+    with pytest.raises(BackupError, match="damaged"), ArchiveFile(path).open_vm(host):
+        pass
+    status.record_failure(host.cfs, 100, 9, "a later run")
+    assert [each.kind.name for each in check_archives(host)] == ["BACKUP_DAMAGED"]
+    assert prune_marks(world)[older.name] == "keep"
+    forget_recorded(host.cfs, path)
+    assert prune_marks(world)[older.name] == "remove"
+
+
+def prune_marks(world):
+    rows = world.api("GET", "/nodes/n1/storage/nas/prunebackups", **{"prune-backups": "keep-last=1"})
+    return {row["volid"].rpartition("/")[2]: row["mark"] for row in rows}
+
+
+def test_truncated_archive_counts_as_damaged_without_being_read(world):
+    older = world.old_backup(1)
+    host, path = recorded(world, 2, b"data")
+    with path.with_name(f"{path.name}.sha256").open("ab") as file:
+        file.write(size_line(4))
+    assert (check_archives(host), prune_marks(world)[older.name]) == ([], "remove")
+    path.write_bytes(b"")
+    assert [each.kind.name for each in check_archives(host)] == ["BACKUP_UNAVAILABLE"]
+    assert prune_marks(world)[older.name] == "keep"
+
+
+def test_damage_that_reading_the_config_meets_is_marked(world):
+    _, path = recorded(world, 2, b"VMA\0")
+    with pytest.raises(DamagedArchiveError):
+        ArchiveFile(path).read_config()
     assert BackupDirectory(world.dump).listing().damaged == {path.name}

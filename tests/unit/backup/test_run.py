@@ -61,6 +61,7 @@ def test_backup_writes_archive_checksum_notes_and_log_then_prunes(world, capsys)
     assert {path.name for path in world.dump.iterdir()} == names
     assert (world.dump / f"{new.name}.notes").read_text() == "web\nlab"
     assert new.stat().st_mode & 0o007 == 0
+    assert f"# size {new.stat().st_size}\n" in (world.dump / f"{new.name}.sha256").read_text()
     subprocess.run(["sha256sum", "--quiet", "-c", f"{new.name}.sha256"], cwd=world.dump, check=True)
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].startswith("INFO: starting new backup job: vzdump 100 200 --compress zstd")

@@ -17,6 +17,7 @@ from quorate.backup.container import archive as container_archive
 from quorate.backup.log import format_size
 from quorate.backup.source import BackupError
 from quorate.backup.vma import reader as vma
+from quorate.backup.vma.layout import VmaError
 from quorate.storage.archive_names import CHECKSUM
 
 PROGRESS_INTERVAL: Final = 10.0
@@ -26,9 +27,14 @@ _VMA_MAGIC: Final = b"VMA\0"
 def read_config(path: Path) -> bytes:
     """Return the guest's config as the archive has it. Raises BackupError."""
     with open_archive(path) as stream:
-        if not _is_vma(stream):
-            return container_archive.read_head(stream).config
-        configs = vma.read_header(stream).configs
+        try:
+            if not _is_vma(stream):
+                return container_archive.read_head(stream).config
+            configs = vma.read_header(stream).configs
+        except BackupError as err:
+            if stream.has_bad_data or isinstance(err, VmaError):
+                raise DamagedArchiveError(str(err)) from err
+            raise
     if "qemu-server.conf" not in configs:
         raise BackupError(f"archive '{path}' has no 'qemu-server.conf'")
     return configs["qemu-server.conf"]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -31,6 +32,8 @@ PARTIAL: Final = ".dat"
 WORK_DIR: Final = ".tmp"
 RETRY_TIMEOUT: Final = 10.0
 """Seconds for a directory that has already stalled once: each further guest of the job fails quickly."""
+MAX_CHECKSUM_FILE: Final = 4096
+_SIZE: Final = re.compile(rb"^# size ([0-9]{1,20})\s*$", re.MULTILINE)
 _NO_LINKS: Final = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK, errno.EACCES)
 
 
@@ -99,6 +102,10 @@ class BackupDirectory:
         )
         marks = {name.removesuffix(PROTECTED) for name in names if name.endswith(PROTECTED)}
         damaged = frozenset(name.removesuffix(DAMAGED) for name in names if name.endswith(DAMAGED))
+        damaged |= self.guarded(
+            f"list '{self.path}'",
+            lambda: {each.name for each in files if has_wrong_size(self.path / each.name)},
+        )
         return Listing(files, frozenset(marks & {archive.name for archive in files}), damaged)
 
     def set_damaged(self, name: str, *, is_damaged: bool) -> None:
@@ -253,6 +260,21 @@ class BackupDirectory:
 def partial_name(name: str) -> str:
     """Return the name under which an archive is written."""
     return name.rpartition(".")[0] + PARTIAL
+
+
+def size_line(size: int) -> bytes:
+    """Return the comment in a checksum file by which a truncated archive shows without reading it."""
+    return f"# size {size}\n".encode()
+
+
+def has_wrong_size(archive: Path) -> bool:
+    """Return whether the file's size is not the recorded one. Blocks; raises OSError."""
+    try:
+        with archive.with_name(archive.name + CHECKSUM).open("rb") as file:
+            recorded = _SIZE.search(file.read(MAX_CHECKSUM_FILE))
+        return recorded is not None and int(recorded[1]) != archive.stat().st_size
+    except (FileNotFoundError, IsADirectoryError, PermissionError):
+        return False
 
 
 def checksum_line(name: str, sha256: str) -> bytes:

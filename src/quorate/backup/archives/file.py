@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NoReturn
 
 from quorate.backup.archives import contents
+from quorate.backup.archives.damage import record_unmarked
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.reading import open_archive
 from quorate.backup.errors import BackupError
@@ -37,14 +38,20 @@ class ArchiveFile:
         return BackupDirectory(self._file.parent)
 
     def read_config(self) -> bytes:
-        return contents.read_config(self._file)
+        try:
+            return contents.read_config(self._file)
+        except contents.DamagedArchiveError:
+            if (name := parse_archive_name(self.name)) and name.started is not None:
+                with suppress(BackupError):
+                    self.store.set_damaged(self.name, is_damaged=True)
+            raise
 
     def verify(self, say: Callable[[str], None], bwlimit: int) -> None:
         def note(*, is_damaged: bool) -> None:
             try:
                 self.store.set_damaged(self.name, is_damaged=is_damaged)
             except BackupError as err:
-                say(f"pruning will not know this result: {err}")
+                say(f"the result is not kept beside the archive: {err}")
 
         try:
             contents.verify(self._file, say, bwlimit)
@@ -96,11 +103,10 @@ class ArchiveFile:
         name = self._path and parse_archive_name(self._path.name)
         if not name or name.kind != kind or name.started is None:
             return
-        try:
+        with suppress(BackupError):
             self.store.set_damaged(self.name, is_damaged=True)
-        except BackupError as err:
-            host.out.warning(f"pruning will not know that the archive is damaged: {err}")
         try:
+            record_unmarked(host.cfs, self._file)
             retract_file(host, self._file)
         except (QuorateError, OSError) as err:  # the restore's own error must still reach the user
             host.out.warning(f"the damaged archive may still count as its guest's last good backup: {err}")

@@ -10,7 +10,8 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
-from quorate.backup.archives.directory import BackupDirectory, Listing
+from quorate.backup.archives.damage import with_recorded_damage
+from quorate.backup.archives.directory import MAX_CHECKSUM_FILE as MAX_CHECKSUM_FILE, BackupDirectory, Listing
 from quorate.backup.archives.retention import Retention
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
@@ -25,7 +26,6 @@ from quorate.cfs.guest_records.identity import (
 from quorate.storage.archive_names import CHECKSUM, ArchiveName
 
 VERSION: Final = 1
-MAX_CHECKSUM_FILE: Final = 4096
 
 _COMMENT: Final = re.compile(r"^# origin ([0-9a-f]{32})(?: ([0-9a-f]{32}))?\s*$", re.MULTILINE)
 
@@ -129,6 +129,7 @@ def histories(cfs: Cfs, directory: Store, listing: Listing) -> list[Listing]:
 
     Archives without a stamp count as the present guest's.
     """
+    listing = with_recorded_damage(cfs, directory, listing)
     cluster, groups = read_cluster_id(cfs), dict[str, list[ArchiveName]]()
     stamps = read_stamps(directory, (archive.name for archive in listing.archives))
     origins = {vmid: read_origin(cfs, vmid) for vmid in {each.vmid for each in listing.archives} if vmid}

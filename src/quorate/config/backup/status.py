@@ -25,6 +25,7 @@ _LATER: Final = {
     "outgoing": dict,
     "attached": dict,
     "first": int,
+    "damaged": list,
 }
 """Keys that are written only if they are set."""
 _KEYS: Final = frozenset(("version", *_FIRST, *_LATER, "others", "failures", "complete_since"))
@@ -61,6 +62,8 @@ class BackupStatus:
     """When each key last got another volume. Outlives the backup, since an older one may take its place."""
     first: int | None = field(default=None, compare=False)
     """When the first backup to its target started."""
+    damaged: list[str] | None = None
+    """The paths of the guest's damaged archives beside which no marker could be written."""
     others: Sequence[BackupStatus] = ()
     """The last good backup on each other target, newest first."""
     failures: Sequence[Failure] = field(default=(), compare=False)
@@ -137,7 +140,8 @@ class BackupStatus:
         return json.dumps({"version": VERSION, **values}).encode() + b"\n"
 
     def _backup_values(self) -> dict[str, Any]:
-        return {key: getattr(self, key) for key in {*_FIRST, *_LATER} - {"error", "error_time", "attached"}}
+        keys = {*_FIRST, *_LATER} - {"error", "error_time", "attached", "damaged"}
+        return {key: getattr(self, key) for key in keys}
 
     def _stored_values(self) -> dict[str, Any]:
         values = {key: getattr(self, key) for key in (*_FIRST, *_LATER)}

@@ -11,7 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from quorate.backup.advice import backup_command
-from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.damage import recorded_damage
+from quorate.backup.archives.directory import BackupDirectory, has_wrong_size
 from quorate.backup.overview import read_protection
 from quorate.backup.status import read_status
 from quorate.config.backup.status import DIRECTORY
@@ -58,7 +59,7 @@ def _damaged(host: Host, vmids: set[int]) -> Iterator[Trouble]:
             users.setdefault(target, set()).add(guest.vmid)
     for target, guests in sorted(users.items()):
         found: dict[int, list[str]] = {}
-        for name, label in _marked(host, target):
+        for name, label in _marked(host, target, guests):
             if name.vmid in guests:
                 found.setdefault(name.vmid, []).append(shlex.quote(label))
         for vmid, labels in found.items():
@@ -74,7 +75,7 @@ def _damaged(host: Host, vmids: set[int]) -> Iterator[Trouble]:
             )
 
 
-def _marked(host: Host, target: str) -> list[tuple[ArchiveName, str]]:
+def _marked(host: Host, target: str, vmids: set[int]) -> list[tuple[ArchiveName, str]]:
     """Return a target's damaged archives with their volume IDs or paths, oldest first."""
     if target.startswith("/"):
         store = BackupDirectory(Path(target))
@@ -86,8 +87,9 @@ def _marked(host: Host, target: str) -> list[tuple[ArchiveName, str]]:
         if not isinstance(driver, DirectoryDriver):
             return []
         store = BackupDirectory(driver.content_directory("backup"), target)
-    files = (each.with_suffix("") for each in sorted(store.path.glob(f"*{DAMAGED}")))
-    names = (parse_archive_name(each.name) for each in files if each.exists())
+    marked = {each.stem for each in store.path.glob(f"*{DAMAGED}")}
+    files = marked.union(*(recorded_damage(host.cfs, store.path, vmid) for vmid in vmids))
+    names = (parse_archive_name(each) for each in sorted(files) if (store.path / each).exists())
     return [(name, store.label(name.name)) for name in names if name is not None]
 
 
@@ -109,7 +111,7 @@ def _missing(host: Host, vmids: set[int]) -> list[Trouble]:
         with suppress(StorageError):  # the guest's protection shows a storage that was removed
             path = Path(archive if archive.startswith("/") else storages.path(archive))
             # Read again: a new backup may have pruned it meanwhile
-            is_damaged = path.with_name(path.name + DAMAGED).exists()
+            is_damaged = path.with_name(path.name + DAMAGED).exists() or has_wrong_size(path)
             if (is_damaged or not path.exists()) and status in read_status(host.cfs, vmid).copies():
                 problem = "is damaged" if is_damaged else "was not found"
                 evidence = f"guest {vmid}: '{archive}' {problem} on {host.node}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
@@ -124,7 +125,7 @@ def _extract_config(ctx: Context, node: str, volume: str) -> str:
 
 def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
     from quorate.backup import status
-    from quorate.backup.archives import contents
+    from quorate.backup.archives import contents, damage
 
     path, host = readable_backup(ctx, volume), Host(settings=ctx.settings, node=ctx.node)
     name = parse_backup_name(path.name)
@@ -134,14 +135,18 @@ def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
         try:
             as_backup(path).verify(host.out.line, bwlimit)
         except contents.DamagedArchiveError:
-            record(status.retract)
+            record(damage.record_unmarked, status.retract)
             raise
-        record(partial(status.record_verified, time=host.clock.now()))
+        record(damage.forget_recorded, partial(status.record_verified, time=host.clock.now()))
 
-    def record(update: Callable[[Cfs, Store, str, str | None], None]) -> None:
+    def record(
+        for_file: Callable[[Cfs, Path], None], update: Callable[[Cfs, Store, str, str | None], None]
+    ) -> None:
         store = store_of(host, volume, path)
         is_shared = store.storage is not None and Storages(host).storage(store.storage).shared
         if host.cfs.quorate():
+            if isinstance(path, Path):
+                for_file(host.cfs, path)
             update(host.cfs, store, path.name, None if is_shared else host.node)
 
     task_id = str(name.vmid) if name is not None and name.vmid is not None else ""
