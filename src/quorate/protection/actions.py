@@ -70,6 +70,7 @@ def add_to_backup_job(host: Host, vmid: int, storage: str) -> None:
                 set_backup_guests(host, job, {*job.selection.vmids, vmid})
                 return
         values = {"vmid": [str(vmid)], "storage": storage, "schedule": BACKUP_SCHEDULE}
+        values["mode"] = "snapshot"  # Ansible's modules expect the key, and vzdump.conf may say "stop"
         values |= {} if _is_repository(host, storage) else {"compress": "zstd"}
         backup_jobs.create_job(host.cfs, None, {**values, "repeat-missed": True, "comment": COMMENT})
 
@@ -84,7 +85,7 @@ def set_backup_guests(host: Host, job: Job, vmids: set[int]) -> None:
 
 def back_up(host: Host, vmid: int, storage: str) -> None:
     """Make a backup on the guest's node, and prune nothing."""
-    arguments = [str(vmid), "--storage", storage, "--prune-backups", "keep-all=1"]
+    arguments = [str(vmid), "--storage", storage, "--mode", "snapshot", "--prune-backups", "keep-all=1"]
     arguments += [] if _is_repository(host, storage) else ["--compress", "zstd"]
     if (node := _guest(host, vmid).node) == host.node:
         _stream([*own_command("commands.vzdump"), *arguments])
