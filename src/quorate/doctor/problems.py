@@ -272,6 +272,11 @@ class Kind(Enum):
         "a storage is inactive",
         "Guests with volumes on it may fail to start on this node, and running ones may hang.",
     )
+    STORAGE_DIFFERS = (
+        _WARNING,
+        "nodes see different files in a shared storage",
+        "One of them mounts a copy, on which guests would find old data. Compare and correct the mounts.",
+    )
     STORAGE_READ_ONLY = (
         _ERROR,
         "a storage is read-only",

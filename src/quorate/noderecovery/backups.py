@@ -29,6 +29,8 @@ from quorate.noderecovery.configs import LOCK, attached_disks, merged
 from quorate.noderecovery.orders import Order
 from quorate.noderecovery.planner import Source
 from quorate.storage.archive_names import ArchiveName
+from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 
@@ -133,14 +135,15 @@ class _Search:
         original = ConfigStore(host, vmid, guest.kind).read(guest.node)
         restore, saved = prepare_restore(host, self._order, guest.kind, vmid, backup)
         preview = TYPES[guest.kind].preview(restore)
-        for storage in {volid.partition(":")[0] for volid in preview.volumes}:
+        targets = sorted({volid.partition(":")[0] for volid in preview.volumes})
+        for storage in targets:
             Storages(host).activate(storage)
         file = merged(original, preview.file, saved, self._shared)
         check = partial(
             TYPES[guest.kind].predict_start, self._survey, vmid, file, Purpose.RECOVERY, preview.volumes
         )
         result = bounded(check, "its start check", GUEST_TIMEOUT)
-        tied = GuestFacts(host).recovery_blocker(guest, file, host.node)
+        tied = GuestFacts(host).recovery_blocker(guest, file, host.node) or self._copy_among(targets, vmid)
         source = replace(source, blocker=tied or (result.reason if result.blockers else ""))
         warnings = [*self._errors.values(), *result.notes]
         if result.unknown:
@@ -148,6 +151,16 @@ class _Search:
         if self._order.archive and backup.name not in own_backups(host, backup.store, vmid):
             warnings.append("the backup is not known to be of this guest")
         return self._with_losses(vmid, replace(source, warnings=warnings), original, saved)
+
+    def _copy_among(self, storages: list[str], vmid: int) -> str:
+        """The start check skips the volumes that the restore will create."""
+        try:
+            for driver in map(self._survey.storages.driver, storages):
+                if isinstance(driver, DirectoryDriver):
+                    driver.check_not_a_copy(vmid)
+        except StorageError as err:
+            return str(err)
+        return ""
 
     def _with_losses(self, vmid: int, source: Source, original: GuestFile, saved: set[str]) -> Source:
         disks, attached = (

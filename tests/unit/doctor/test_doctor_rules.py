@@ -530,7 +530,7 @@ def test_the_table_has_every_trouble() -> None:
         and k not in (Kind.BACKUP_DAMAGED, Kind.BACKUP_UNVERIFIED)  # tests/unit/backup_server
         and k is not Kind.VOLUME_UNUSED  # tests/unit/replication/test_unused_volumes.py
         and k is not Kind.TEMPLATE_INDEX  # tests/real/containers/test_pveam.py
-        and not k.name.startswith(("SAN_", "STORAGE_READ_ONLY"))  # tests/unit/storage
+        and not k.name.startswith(("SAN_", "STORAGE_READ_ONLY", "STORAGE_DIFFERS"))  # tests/unit/storage
         and k is not Kind.PACKAGES_UNFINISHED  # tests/unit/upgrade
         and k is not Kind.SETTING_DISCARDED  # tests/unit/config
         and k not in (Kind.CONFIG_DROPPED, Kind.GUEST_VANISHED, Kind.HISTORY_FAILING)  # in the lab

@@ -35,6 +35,7 @@ from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
+from quorate.doctor.checks.shared_copies import check_shared_copies
 from quorate.doctor.checks.shared_settings import check_shared_settings
 from quorate.doctor.checks.storages import check_storages, measure_storages
 from quorate.doctor.checks.templates import check_template_indexes
@@ -151,6 +152,7 @@ CHECKS: Final = (
     Check(
         "the VMs' disk images", lambda host: by_rules(host, vm_findings=review_images(host)), interval=RARE
     ),
+    Check("the copies of shared storages", check_shared_copies, interval=REGULAR),
     Check("the fork server", check_fork_server, interval=REGULAR),
     Check("the VMs' requirements", review_requirements, timeout=GUEST_TIMEOUT + 5),
     Check("the template indexes", check_template_indexes, interval=RARE),

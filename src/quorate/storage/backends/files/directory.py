@@ -86,6 +86,11 @@ class DirectoryDriver(Driver):
         if writable and not volume.is_base and self.storage.shared and volume.owner is not None:
             self._beacons.check(volume.owner, renew=renew_beacon)
 
+    def check_not_a_copy(self, vmid: int) -> None:
+        """Raise StorageError if this node is known not to see the storage of the guest's node."""
+        if self.storage.shared:
+            self._beacons.check(vmid, renew=False)
+
     def check_permissions(self, volume: VolumeName, *, writable: bool) -> None:
         """Raise StorageError if this node may not open an existing volume. Does not open it."""
         location, writes = self.location(volume), writable and not volume.is_base
