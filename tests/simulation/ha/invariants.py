@@ -11,7 +11,8 @@
 6. After `HEALTH_SECONDS` without faults every guest is in its requested state, if a node is permitted.
 7. A node is reset only if it could not renew its lock for most of the watchdog's timeout, or a daemon was
    killed. It is power-fenced only while it is no member. After two quorate partitions have merged, an
-   older agent lock can lock a node out, which counts as being unable to renew.
+   older agent lock can lock a node out, which counts as being unable to renew. So does an order to fence
+   a node that returned while the master hung between deciding and writing it.
 8. Restarting daemons resets no node and stops no guest.
 9. Fast failover: while a member has a fence wait F for a lock, the holder's watchdog obeys
    F >= 1.02 (T + 2W) + M. A lock is broken early only M after its armed holder was reset.
@@ -199,6 +200,8 @@ class Invariants:
             self._check_master(daemon, "writes manager_status")
         before = daemon.node.view_fields()["manager"].service_status
         after = parse_manager_status(data).service_status
+        if self.clock.now - daemon.process.paused_until < ROUND_SECONDS:
+            self._note_late_fence_orders(daemon, data)
         for sid, service in after.items():
             old = before.get(sid)
             if old is None or daemon.view is None:
@@ -212,6 +215,13 @@ class Invariants:
                 self._check_separation(daemon, sid, service.node, before, after)
             if self.expects_rest and (old.state, old.node) != (service.state, service.node):
                 self.fail(5, f"{sid} goes from {old.state} to {service.state} in a healthy cluster")
+
+    def _note_late_fence_orders(self, daemon: Daemon, data: bytes) -> None:
+        before = daemon.node.view_fields()["manager"].node_status
+        for name, state in parse_manager_status(data).node_status.items():
+            has_returned = name in daemon.node.ring and daemon.view and not daemon.view.members[name]
+            if state == "fence" != before.get(name) and has_returned:
+                self.note_pause(self.world.nodes[name], LOCK_LIFETIME)
 
     def master_balances(self, daemon: Daemon, sid: str) -> None:
         config = daemon.view.config
