@@ -168,7 +168,7 @@ class Guests:
             yield 0.5
             is_ours = files.get(("handover", sid)) == ticket and files["owner", sid] == target.name
             if is_ours and (yield from self._confirm_owner(sid, target)):
-                self.world.invariants.ha_starts_guest(sid, target)
+                self.world.invariants.incoming_guest_resumes(sid, target)
                 self.run(sid, target)
                 if (yield from self.cluster.ready(target)):
                     self.cluster.write(target, ("handover", sid), None)

@@ -168,6 +168,13 @@ class Invariants:
         if not any(daemon.kind == "lrm" for daemon in node.watchdog.fed) and node.watchdog.reset_at is None:
             self.fail(2, f"{sid} starts on {node.name}, whose watchdog is not armed")
 
+    def incoming_guest_resumes(self, sid: str, node: Node) -> None:
+        """Except for a service that was frozen for a restart of the LRM: a free lock does not recover it."""
+        view = node.view_fields()
+        service, agent = view["manager"].service_status.get(sid), view["agents"].get(node.name)
+        if not (service and service.state == "freeze" and agent and not agent.guests_stopped):
+            self.ha_starts_guest(sid, node)
+
     def protection_ends(self, daemon: Daemon, action: str) -> None:
         """Judged by the view that the LRM read. A frozen, failed or disarmed service is not recovered."""
         view = daemon.view

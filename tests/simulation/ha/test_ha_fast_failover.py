@@ -110,6 +110,29 @@ def test_switching_off_leaves_no_timers_and_survives_an_outage() -> None:
     assert not any(key[0] == "timers" for key in world.newest().copy.files)
 
 
+def test_guest_that_arrives_frozen_after_its_lrm_has_exited_runs_once() -> None:
+    scenario = Scenario(
+        seed=176250,
+        owners=(("vm:102", "n1"),),
+        config=Config(states=(("vm:102", "started"),)),
+        events=(
+            (146.09, "move_trap", "handed over", "target", "cut", 9.5),
+            (146.09, "command", "migrate vm:102 n3"),
+            (146.74, "move_trap", "transfer", "target", "restart", 300),
+        ),
+        seconds=402,
+        fast=True,
+    )
+    world = World(scenario, trace=True)
+    world.run()
+    exits, resumes = (
+        next(index for index, line in enumerate(world.trace) if text in line)
+        for text in ("n3/lrm exits", "vm:102 runs on n3")
+    )
+    assert exits < resumes
+    assert (world.resets, set(world.guests.running["vm:102"])) == ([], {"n3"})
+
+
 def test_lrm_that_wakes_up_just_before_its_reset_does_not_disown_its_guest() -> None:
     stall = (45, "trap", "AcquireLock", 0, "pause", 45, "n2")
     world = play(scenario(stall, device_seconds=30, stay_off=("n2",), seconds=250))
