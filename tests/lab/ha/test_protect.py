@@ -126,7 +126,7 @@ def test_snapshot_that_cannot_travel_and_a_target_in_maintenance_are_named(nodes
     try:
         assert "n2 is in maintenance" in protection(n1, 100)["failover"]["text"]
     finally:
-        sh(n1, "ha-manager crm-command node-maintenance disable n2")
+        sh(n1, "ha-manager crm-command node-maintenance disable n2 --wait")
 
 
 def test_outdated_replica_of_a_living_guest_calls_for_a_run(nodes):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from tests.support.cluster.doctor_advice import MARKERS
+
 VM = "--kvm 0 --memory 32 --vga none --freeze 1"
 PRELUDE = rf"""
 vm() {{ qm create $1 {VM} --scsi0 local:0.001; }}
@@ -210,7 +212,9 @@ PROVOKED = {
             "REPOSITORY_DAMAGED",
             "'rotten'",
             "repository rotten; vzdump 130 --storage rotten; cp -a /srv/rotten/data /root;"
-            " truncate -s 9 /srv/rotten/data/*/*; ! pvesm maintain rotten; cp -a /root/data /srv/rotten",
+            " ls /srv/rotten/snapshots > /root/backups;"
+            " truncate -s 9 /srv/rotten/data/*/*; ! pvesm maintain rotten; cp -a /root/data /srv/rotten;"
+            f" ls /srv/rotten/snapshots | grep -vFf /root/backups > {MARKERS}",
         ),
         Fault(
             "REPOSITORY_DROPPED",

@@ -20,10 +20,14 @@ DIAGNOSTIC = re.compile(
     r"ha-manager what-if|pve-firewall localnet|ceph health|.* --(dry-run|plan|simulate)"
 )
 """Commands that repair nothing by themselves. They may fail, since they show the fault."""
+MARKERS = "/root/damage-markers"
+"""Lists the snapshots that mark a repository as damaged. They hold no data, and a repair removes them."""
 _DATA = (
-    r"find /var/lib/vz /srv /mnt/shared -xdev \( -name 'vm-*' -o -name 'base-*' -o -name 'subvol-*'"
+    f"touch {MARKERS};"
+    r" find /var/lib/vz /srv /mnt/shared -xdev \( -name 'vm-*' -o -name 'base-*' -o -name 'subvol-*'"
     r" -o -name 'vzdump-*' ! -name '*.dat' ! -name '*.log' ! -name '*.tmp' -o -path '*/snapshots/*' \)"
     r" -prune -printf '%i/%s/%T@ %p\n'"
+    f" | grep -vFf {MARKERS}"
 )
 
 
