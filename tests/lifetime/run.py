@@ -86,7 +86,7 @@ def summarize(player, directory):
         file.write_text("".join(f"{step}\n" for step in short))
         print(f"\n{f'Guest {vmid}' if vmid else 'The cluster'} broke {text}")
         print("  " + "; ".join(str(step) for step in short if step.name != "write"))
-        print(f"  Repeat it with: ./dev lifetime --replay {file}  (or all.steps beside it)")
+        print(f"  To repeat it, add to the same options: --replay {file}  (or all.steps beside it)")
     print(f"\n{len(player.findings)} violations. Commands, journals and task logs are in {directory}")
 
 

@@ -10,15 +10,18 @@ from tests.lifetime.operations import SHARED
 FINDING_SECONDS = 120
 
 
-def check_prediction(answer, before, replicas, after, target_log=""):
+def check_prediction(answer, before, replicas, after, target_log="", master_log=""):
     """``before``, ``after``: the guest around the failure. ``replicas``: its records when the node died.
 
-    ``target_log``: what the LRM of the predicted node has logged since.
+    ``target_log``: what the LRM of the predicted node has logged since. ``master_log``: the CRMs.
     """
     text = f"the prediction was '{answer['text']}'"
     if answer["state"] in ("none", "unknown"):
         raise ViolationError(6, f"HA was to run it, but {text}")
-    if answer["state"] == "ok" and (after.node != answer["target"] or not after.process):
+    # Ceph on the nodes stalls until it notices the failure, and HA avoids a node that has reported that
+    stalled = rf"left out for service '\w+:{after.vmid}': {answer.get('target')}: .*'ceph'.* did not respond"
+    is_placed = after.node == answer.get("target") or re.search(stalled, master_log)
+    if answer["state"] == "ok" and not (is_placed and after.process):
         raise ViolationError(6, f"{text}, but it is {after.process or 'down'} on {after.node}")
     failed = re.search(rf"end task \S+:(?:qm|vz)start:{after.vmid}:\S+ (?!OK|WARNINGS)(.*)", target_log)
     if failed and (answer["state"] == "ok" or not re.search("is full|, but ", answer["text"])):
@@ -79,14 +82,14 @@ class Verdicts:
         cut()
         at_death = player.look().guests if rows else {}
         player.settle()
+        master_log = "".join(each.journal("pve-ha-crm", since) for each in player.lab.nodes if rows)
         for row in rows:
             player.succeeded["(predictions)"] += 1
             try:
                 vmid, target = str(row["vmid"]), row["failover"].get("target")
                 log = player.lab.node(target).journal("pve-ha-lrm", since) if target else ""
-                check_prediction(
-                    row["failover"], before[vmid], at_death[vmid].replicas, world.view.guests[vmid], log
-                )
+                states = before[vmid], at_death[vmid].replicas, world.view.guests[vmid]
+                check_prediction(row["failover"], *states, log, master_log)
             except ViolationError as violation:
                 player.report(vmid, violation, is_usable=True)
 

@@ -121,6 +121,18 @@ def test_wrong_prediction_is_a_violation(changes, node, process):
         check_prediction(answer | changes, before, before.replicas, Seen("100", node, {}, process))
 
 
+def test_only_a_stalled_ceph_on_the_predicted_node_excuses_another_node():
+    answer, guest = (
+        {"state": "ok", "text": "restarts on n2", "target": "n2"},
+        Seen("100", "n3", {}, "running"),
+    )
+    log = "nodes left out for service 'vm:100': n2: storage 'ceph' did not respond within 20 s"
+    check_prediction(answer, guest, {}, guest, "", log)
+    for other in (log.replace("n2", "n1"), log.replace("100", "101"), log.replace("ceph", "nas")):
+        with pytest.raises(ViolationError, match="running on n3"):
+            check_prediction(answer, guest, {}, guest, "", other)
+
+
 def test_failed_start_on_the_predicted_node_is_a_violation_even_if_a_retry_succeeds():
     answer = {"state": "ok", "text": "restarts on n2", "target": "n2"}
     guest, log = Seen("100", "n2", {}, "running"), "end task UPID:n2:1:2:3:qmstart:100:root@pam: "

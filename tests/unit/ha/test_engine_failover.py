@@ -249,6 +249,15 @@ def test_start_checks_never_prevent_a_recovery(is_certain):
     assert cluster.runs_on("vm:102") == "node1"
 
 
+def test_recovery_logs_why_it_leaves_a_node_out():
+    cluster = Harness({"vm:102": "node3"})
+    cluster.start_doubts["vm:102"] = {"node1": effects.StartDoubt("its storage hangs")}
+    cluster.do("power node3 off", then=130)
+    assert cluster.runs_on("vm:102") == "node2"
+    messages = [report.message for _, report in cluster.requested(effects.Report)]
+    assert "nodes left out for service 'vm:102': node1: not checked: its storage hangs" in messages
+
+
 def test_maintenance_moves_a_guest_only_to_a_node_that_has_not_failed_its_check():
     cluster = Harness({"vm:102": "node3"})
     cluster.start_doubts["vm:102"] = dict.fromkeys(cluster.nodes, effects.StartDoubt("no bridge", True))

@@ -173,6 +173,8 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
     if master.is_first(sid, f"recover to {target}") or not master.policy.isolate_errors:
         message = f"recover service '{sid}' from fenced node '{source}' to node '{target}'"
         yield from Report(f"{message}, because {selection.reason}", ("recover", sid, source, target))
+        if master.policy.explain and selection.exclusions:
+            yield from Report(f"nodes left out for service '{sid}': {selection.exclusions}")
     master.takeovers += 1
     removed = yield from TakeOverGuest(sid, source, target)
     master.note_owner(sid, target)

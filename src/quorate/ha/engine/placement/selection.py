@@ -44,6 +44,11 @@ class Selection:
     memory_shortfall: int = 0
     """The bytes by which the guest overcommits the node. Only computed with ``prefer_room``."""
 
+    @property
+    def exclusions(self) -> str:
+        """Why other nodes were left out, if any."""
+        return _explain(self.excluded) if self.excluded else ""
+
 
 class Selector:
     """Selects nodes during one round.
@@ -198,9 +203,8 @@ class Selector:
                 self._exclude(excluded, full, "memory", "not enough free memory")
                 candidates = self._remaining(excluded)
         if checked := [node for node in candidates if node not in unchecked]:
-            self._exclude(
-                excluded, (node for node in candidates if node in unchecked), "unchecked", "not checked"
-            )
+            for node in filter(unchecked.__contains__, candidates):
+                self._exclude(excluded, (node,), "unchecked", f"not checked: {unchecked[node]}")
             candidates = checked
         ranked = self.usage.rank(sid, candidates) if len(candidates) > 1 else candidates
         if preference == "next" and service.node in ranked:
