@@ -54,7 +54,7 @@ def merged(
         if entry.volume.partition(":")[0] in shared and entry.key != "vmstate":
             if entry.is_attached and entry.key not in saved:
                 values[entry.key] = present[entry.key]
-            else:
+            elif entry.volume not in attached_disks(values).values():  # a lost disk's name is reused
                 values[next(f"unused{n}" for n in count() if f"unused{n}" not in values)] = entry.volume
     return file
 

@@ -99,3 +99,9 @@ def test_only_the_disks_go_back_in_time():
         "unused0": "nas:vm-100-disk-1",
         "unused1": "nas:vm-100-disk-3",
     }
+
+
+def test_restored_disk_that_took_the_name_of_a_lost_one_is_not_also_unused():
+    restored = GuestFile("scsi0: local:new-0\nscsi1: nas:vm-100-disk-1\n", 100)
+    values = merged(GuestFile(PRESENT, 100), restored, {"scsi0", "scsi1"}, {"nas"}).current.values
+    assert [text for key, text in values.items() if key.startswith("unused")] == ["nas:vm-100-disk-3"]
