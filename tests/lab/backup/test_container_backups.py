@@ -1,5 +1,7 @@
 """Backups of running containers without storage snapshots, a full target, and a killed worker."""
 
+import json
+
 import pytest
 
 from lab.cluster import wait_mounted
@@ -67,6 +69,21 @@ def test_running_container_is_restored_with_owners_acls_and_attributes(node, ct,
     ):
         assert attribute in restored
     assert "scratch" not in Ct(node, 101).sh("ls /tmp")
+
+
+def test_killed_restore_leaves_no_partial_root_in_the_place_of_a_lost_one(node, ct):
+    start(ct)
+    lost = sh(node, r"pvesm path $(pct config 100 | sed -n 's/^rootfs: \([^,]*\).*/\1/p')").strip()
+    sh(node, f"pct stop 100; vzdump 100; rm {lost}")
+    sh(node, f"pct restore 100 {DUMP}/*.tar --force 1 --bwlimit 16 >/dev/null 2>&1 &")
+    ct.wait(lambda: sh(node, "find /run/pve/lxc-trees -path '*/100-*/*'"), "the mounted volumes")
+    (task,) = json.loads(sh(node, "pvesh get /nodes/n1/tasks --source active --output-format json"))
+    sh(node, f"kill -KILL {task['pid']}; flock /run/lock/lxc/pve-config-100.lock true")
+    assert sh(node, "test -e $0 || echo missing", lost) == "missing\n"
+    sh(node, f"pct restore 100 {DUMP}/*.tar --force 1 --start 1")
+    assert ct.sh("cat /data/file") == "saved"
+    assert "unused" not in ct.config()
+    sh(node, "pct rescan --vmid 100")  # so that the volumes of the killed restore are destroyed too
 
 
 def test_full_target_and_killed_worker_leave_the_container_running_and_old_backups_alone(node, ct):

@@ -195,6 +195,24 @@ def test_killed_restore_is_rolled_back(node, monkeypatch, exists):
     assert node.state() == before
 
 
+def test_failed_restore_leaves_no_partial_disk_in_the_place_of_a_lost_one(node):
+    node.api("POST", "/nodes/n1/qemu", vmid="100", scsi0="disks:0.001,format=raw")
+    node.host.settings.at("/disks/images/100/vm-100-disk-0.raw").unlink()
+    before = node.state()
+    with pytest.raises(ApiError, match="truncated"):
+        node.restore(archive_of()[:-1], force="1")
+    assert node.state() == before
+    node.restore(archive_of(), force="1")
+    assert (node.contents(), [key for key in node.values() if "unused" in key]) == (CONTENTS, [])
+
+
+def test_new_disk_does_not_stand_in_for_a_lost_one(node):
+    node.api("POST", "/nodes/n1/qemu", vmid="100", scsi0="disks:0.001,format=raw")
+    node.host.settings.at("/disks/images/100/vm-100-disk-0.raw").unlink()
+    node.api("PUT", "/nodes/n1/qemu/100/config", scsi1="disks:0.001,format=raw")
+    assert node.values()["scsi1"].startswith("disks:100/vm-100-disk-1.raw,")
+
+
 @pytest.mark.parametrize("form", ["raw", "qcow2"])
 def test_full_target_fails_the_restore_and_keeps_the_old_vm(node, form):
     with private_mounts():

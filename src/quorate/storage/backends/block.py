@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable
 from contextlib import closing
 
+from quorate.storage.backends.disk_names import free_disk_name
 from quorate.storage.driver import Driver, Feature, Transfer
 from quorate.storage.location import BlockDevice, filename
 from quorate.storage.names import (
     StorageError,
     VolumeExistsError,
     VolumeName,
-    next_disk_name,
     parse_flat_name,
 )
 from quorate.storage.transfer import qemu_img, raw_streams
@@ -41,9 +41,7 @@ class BlockDriver(Driver):
 
     def next_name(self, existing: Iterable[str], vmid: int, form: str) -> VolumeName:
         """Return a guest's next free name. Hold the lock from listing ``existing`` until it is created."""
-        name = next_disk_name(existing, vmid, form)
-        if name is None:
-            raise StorageError(f"unable to allocate an image name for VM {vmid} in storage '{self.name}'")
+        name = free_disk_name(self.host, self.name, existing, vmid, form)
         return self.volume_name(vmid, name.removesuffix(f".{form}"), form)
 
     def flush(self, volume: VolumeName) -> None:

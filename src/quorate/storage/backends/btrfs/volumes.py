@@ -13,6 +13,7 @@ from pathlib import Path
 
 from quorate.storage.backends.btrfs import subvolumes
 from quorate.storage.backends.btrfs.streams import CURRENT_STATE, FORMAT, SNAPSHOT_NAME
+from quorate.storage.backends.disk_names import free_disk_name
 from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.backends.files.mount_points import nearest_existing
 from quorate.storage.driver import Feature, SnapshotIdentity
@@ -22,7 +23,6 @@ from quorate.storage.names import (
     VolumeExistsError,
     VolumeInUseError,
     VolumeName,
-    next_disk_name,
     parse_name,
 )
 from quorate.storage.transfer.flushing import flush_directory, flush_tree
@@ -256,9 +256,7 @@ class BtrfsVolumes(DirectoryDriver):
 
     def _next_name(self, vmid: int, form: str) -> VolumeName:
         taken = [name.partition("@")[0] for name in _entries(self.files.place("images") / str(vmid))]
-        name = next_disk_name(taken, vmid, form)
-        if name is None:
-            raise StorageError(f"unable to allocate an image name for VM {vmid} in storage '{self.name}'")
+        name = free_disk_name(self.host, self.name, taken, vmid, form)
         return parse_name(f"{vmid}/{name}")
 
     def _check_free(self, volume: VolumeName) -> None:

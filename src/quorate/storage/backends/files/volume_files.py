@@ -27,6 +27,7 @@ from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import space
 from quorate.storage.archive_names import parse_archive_name
+from quorate.storage.backends.disk_names import free_disk_name
 from quorate.storage.backends.files import mount_points, share_identity, shares, unmounting, write_probe
 from quorate.storage.driver import VolumeInfo
 from quorate.storage.identity import guest_disks
@@ -41,7 +42,6 @@ from quorate.storage.names import (
     VolumeMissingError,
     VolumeName,
     base_of,
-    next_disk_name,
     parse_name,
 )
 from quorate.storage.replicas.paths import remove_staging
@@ -209,9 +209,7 @@ class DirectoryStorage:
         directory = self.place("images") / str(vmid)
         with self._failing(f"unable to list storage '{self.name}'"):
             there = [path.name for path in directory.iterdir()] if directory.is_dir() else []
-        name = next_disk_name(there, vmid, form)
-        if name is None:
-            raise StorageError(f"unable to allocate an image name for VM {vmid} in storage '{self.name}'")
+        name = free_disk_name(self.host, self.name, there, vmid, form)
         return parse_name(f"{vmid}/{name}")
 
     def check_content(self, content: str) -> None:
