@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -25,7 +25,7 @@ from quorate.guests.core.start_probe import Survey, bounded
 from quorate.guests.start.prediction import GUEST_TIMEOUT
 from quorate.ha.guest_facts import GuestFacts
 from quorate.node.host import Host
-from quorate.noderecovery.configs import LOCK, attached_disks, merged
+from quorate.noderecovery.configs import LOCK, attached_disks, is_replaced, merged
 from quorate.noderecovery.orders import Order
 from quorate.noderecovery.planner import Source
 from quorate.storage.archive_names import ArchiveName
@@ -56,11 +56,13 @@ def named_backup(host: Host, volid: str, kind: str, vmid: int) -> Backup:
 
 def prepare_restore(
     host: Host, order: Order, kind: str, vmid: int, backup: Backup
-) -> tuple[Restore, set[str]]:
-    """Also return the keys of the disks that the backup contains. Raises QuorateError, ValueError."""
+) -> tuple[Restore, dict[str, str]]:
+    """Also return the volumes that the backup contains, by key. Raises QuorateError, ValueError."""
     stored = read_stored_config(archive := open_backup(*backup)).current
-    saved = {each.key for each in sources.choose_volumes(kind, stored.values) if each.included}
-    for key in attached_disks(stored.values).keys() - saved:
+    disks = attached_disks(stored.values)
+    included = (each.key for each in sources.choose_volumes(kind, stored.values) if each.included)
+    saved = {key: disks.get(key, "") for key in included}
+    for key in disks.keys() - saved:
         del stored.values[key]  # a container would get an empty volume
     restore = Restore(
         host=host,
@@ -73,6 +75,43 @@ def prepare_restore(
         in_place=True,
     )
     return restore, saved
+
+
+def with_losses(
+    source: Source,
+    original: GuestFile,
+    saved: Mapping[str, str],
+    shared: Collection[str],
+    attached: Mapping[str, int],
+) -> Source:
+    """Add what a restore of the ``saved`` disks loses. ``attached``: when each key got its present disk."""
+    disks = attached_disks(original.current.values)
+    surviving = {key for key, volume in disks.items() if volume.partition(":")[0] in shared}
+    replaced = sorted(key for key in surviving if is_replaced(key, disks[key], saved))
+    removed = sorted(
+        key for key, volume in saved.items() if key not in disks and volume not in disks.values()
+    )
+    missing = [
+        key
+        for key in sorted(disks.keys() - surviving)
+        if key not in saved or attached.get(key, 0) > source.time
+    ]
+    # A disk that has changed both its key and its storage looks like one removed and another added
+    may_be_moved = bool(removed) and any(attached.get(key, 0) > source.time for key in surviving)
+    warnings = [
+        *source.warnings,
+        *(f"the backup lacks {key} ({disks[key]})" for key in missing),
+        *(f"the newer '{disks[key]}' becomes an unused disk" for key in replaced),
+        *(f"the backup brings back {key}, which was removed since" for key in removed),
+        *(
+            "its pending changes are dropped" if name in PENDING.values() else f"snapshot '{name}' is lost"
+            for name in original
+            if name in PENDING.values() or "snaptime" in original[name].values
+        ),
+    ]
+    return replace(
+        source, is_partial=bool(missing), replaces_shared=bool(replaced) or may_be_moved, warnings=warnings
+    )
 
 
 def shared_storages(host: Host) -> set[str]:
@@ -150,7 +189,8 @@ class _Search:
             warnings.append(f"its start is not checked: {result.unknown}")
         if self._order.archive and backup.name not in own_backups(host, backup.store, vmid):
             warnings.append("the backup is not known to be of this guest")
-        return self._with_losses(vmid, replace(source, warnings=warnings), original, saved)
+        attached = read_status(host.cfs, vmid).attached or {}
+        return with_losses(replace(source, warnings=warnings), original, saved, self._shared, attached)
 
     def _copy_among(self, storages: list[str], vmid: int) -> str:
         """The start check skips the volumes that the restore will create."""
@@ -161,34 +201,3 @@ class _Search:
         except StorageError as err:
             return str(err)
         return ""
-
-    def _with_losses(self, vmid: int, source: Source, original: GuestFile, saved: set[str]) -> Source:
-        disks, attached = (
-            attached_disks(original.current.values),
-            read_status(self._host.cfs, vmid).attached or {},
-        )
-        surviving = {key for key, volume in disks.items() if volume.partition(":")[0] in self._shared}
-        missing = [
-            key
-            for key in sorted(disks.keys() - surviving)
-            if key not in saved or attached.get(key, 0) > source.time
-        ]
-        warnings = [
-            *source.warnings,
-            *(f"the backup lacks {key} ({disks[key]})" for key in missing),
-            *(f"the newer '{disks[key]}' becomes an unused disk" for key in sorted(surviving & saved)),
-            *(
-                f"the backup brings back {key}, which was removed since"
-                for key in sorted(saved - disks.keys())
-            ),
-            *(
-                "its pending changes are dropped"
-                if name in PENDING.values()
-                else f"snapshot '{name}' is lost"
-                for name in original
-                if name in PENDING.values() or "snaptime" in original[name].values
-            ),
-        ]
-        return replace(
-            source, is_partial=bool(missing), replaces_shared=bool(surviving & saved), warnings=warnings
-        )

@@ -36,11 +36,11 @@ def placeholder(original: GuestFile, shared: Collection[str], node: str) -> Gues
 
 
 def merged(
-    original: GuestFile, restored: GuestFile, saved: Collection[str], shared: Collection[str]
+    original: GuestFile, restored: GuestFile, saved: Mapping[str, str], shared: Collection[str]
 ) -> GuestFile:
-    """Combine the present settings with the restored disks, whose keys are ``saved``.
+    """Combine the present settings with the restored disks. ``saved``: their former volumes, by key.
 
-    A disk on shared storage stays attached unless the backup has its key; then it becomes an unused one.
+    A disk on shared storage stays attached unless the backup replaces it; then it becomes an unused one.
     """
     file = GuestFile(restored.to_text(), original.vmid)
     values, present = file.current.values, original.current.values
@@ -52,11 +52,16 @@ def merged(
     file.current.notes = original.current.notes
     for entry in entries(present):
         if entry.volume.partition(":")[0] in shared and entry.key != "vmstate":
-            if entry.is_attached and entry.key not in saved:
+            if entry.is_attached and not is_replaced(entry.key, entry.volume, saved):
                 values[entry.key] = present[entry.key]
             elif entry.volume not in attached_disks(values).values():  # a lost disk's name is reused
                 values[next(f"unused{n}" for n in count() if f"unused{n}" not in values)] = entry.volume
     return file
+
+
+def is_replaced(key: str, volume: str, saved: Mapping[str, str]) -> bool:
+    """Return whether a restore brings back an older copy of a disk, or needs its key for another."""
+    return key in saved or volume in saved.values()
 
 
 def attached_disks(values: Mapping[str, str]) -> dict[str, str]:

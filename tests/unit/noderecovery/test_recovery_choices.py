@@ -6,6 +6,7 @@ import pytest
 
 from quorate.config.guest import GuestFile
 from quorate.guests.core.startup import LocalGuest
+from quorate.noderecovery.backups import with_losses
 from quorate.noderecovery.configs import merged, placeholder
 from quorate.noderecovery.planner import Request, Source, Stranded, plan
 
@@ -78,6 +79,7 @@ unused1: local:vm-100-disk-4
 [s]
 scsi1: nas:vm-100-disk-1
 """
+SAVED = {"scsi0": "local:vm-100-disk-0", "scsi1": "nas:vm-100-disk-1"}
 
 
 def test_placeholder_has_no_disk_that_a_restore_could_free():
@@ -88,7 +90,7 @@ def test_placeholder_has_no_disk_that_a_restore_could_free():
 
 def test_only_the_disks_go_back_in_time():
     restored = "cores: 1\nsshkeys: gone\nlock: create\nscsi0: local:new-0\nscsi1: nas:new-1\nscsi5: local:x\n"
-    file = merged(GuestFile(PRESENT, 100), GuestFile(restored, 100), {"scsi0", "scsi1"}, {"nas"})
+    file = merged(GuestFile(PRESENT, 100), GuestFile(restored, 100), SAVED, {"nas"})
     assert file.current.notes.strip() == "notes"
     assert dict(file.current.values) == {
         "cores": "4",
@@ -103,5 +105,24 @@ def test_only_the_disks_go_back_in_time():
 
 def test_restored_disk_that_took_the_name_of_a_lost_one_is_not_also_unused():
     restored = GuestFile("scsi0: local:new-0\nscsi1: nas:vm-100-disk-1\n", 100)
-    values = merged(GuestFile(PRESENT, 100), restored, {"scsi0", "scsi1"}, {"nas"}).current.values
+    values = merged(GuestFile(PRESENT, 100), restored, SAVED, {"nas"}).current.values
     assert [text for key, text in values.items() if key.startswith("unused")] == ["nas:vm-100-disk-3"]
+
+
+@pytest.mark.parametrize(("root", "old", "new"), [("scsi0", "scsi1", "virtio1"), ("rootfs", "mp0", "mp1")])
+def test_surviving_disk_with_another_key_is_not_attached_beside_its_older_copy(root, old, new):
+    present = GuestFile(f"{root}: local:disk-0\n{new}: nas:disk-1\n", 100)
+    saved = {root: "local:disk-0", old: "nas:disk-1"}
+    source = with_losses(OLD, present, saved, {"nas"}, {})
+    assert source.warnings == ["the newer 'nas:disk-1' becomes an unused disk"]
+    assert plan([guest([source])], {}, Request(node="dead", **BACKUPS))[0].is_choice
+    restored = GuestFile(f"{root}: local:new-0\n{old}: nas:new-1\n", 100)
+    values = merged(present, restored, saved, {"nas"}).current.values
+    assert dict(values) == {root: "local:new-0", old: "nas:new-1", "unused0": "nas:disk-1"}
+
+
+@pytest.mark.parametrize(("attached", "needs_decision"), [(OLD.time - 1, False), (OLD.time + 1, True)])
+def test_shared_disk_that_may_be_a_removed_one_of_the_backup_needs_a_decision(attached, needs_decision):
+    present = GuestFile("scsi0: local:disk-0\nvirtio1: nas:disk-0\n", 100)
+    saved = {"scsi0": "local:disk-0", "scsi1": "local:disk-1"}
+    assert with_losses(OLD, present, saved, {"nas"}, {"virtio1": attached}).replaces_shared == needs_decision
