@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import syslog
+from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import field
 from typing import Any, Final
@@ -149,6 +150,8 @@ def _remove_member(host: Host, name_or_address: str) -> None:
         raise ClusterError(refusal)
     for text in warnings:
         host.out.warning(text)
+    if vmids := sorted(vmid for vmid, guest in host.cfs.guests().items() if guest.node == name):
+        host.out.warning(stranded_text(name, vmids))
     with ha_nodes.removing(host, name, (member and member.ip) or name) if online else nullcontext():
         _remove(host, name, take_back=False)
         try:
@@ -205,6 +208,14 @@ def _remove(host: Host, name_or_address: str, *, take_back: bool) -> None:
         _keep_ended(host, name, address, written.config_version or 0)
     if votes.device and not lowered:
         qdevice_update.count_without(host, after.expected)
+
+
+def stranded_text(node: str, vmids: Iterable[int]) -> str:
+    """Say how the guests of a node that is removed get another one."""
+    return (
+        f"'{node}' has guests: {', '.join(map(str, vmids))}. Once it is off, 'pvecm node recover {node}'"
+        " moves those that have shared disks, a replica or a backup to other nodes"
+    )
 
 
 def votes_around_removal(host: Host, conf: CorosyncConf, changed: CorosyncConf) -> tuple[Votes, Votes]:

@@ -121,7 +121,7 @@ def test_guests_are_never_deleted(node: Node) -> None:
     (node.settings.mountpoint / ".vmlist").write_text(json.dumps(vmlist))
     node_cleanup.clean_up(node.host, "n3")
     assert (node.settings.mountpoint / "nodes/n3").exists()
-    assert "it has the configuration of 1 guests (100)" in node.said.err[-1]
+    assert "'n3' has guests: 100. Once it is off, 'pvecm node recover n3'" in node.said.err[-1]
 
 
 @pytest.mark.parametrize("given", ["n1", "N1"])

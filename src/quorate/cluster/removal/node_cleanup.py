@@ -18,7 +18,7 @@ from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_nodes
 from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.keys import certificates as certs, ssh
-from quorate.cluster.membership import votes_around_removal
+from quorate.cluster.membership import stranded_text, votes_around_removal
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.remote import Remote
 from quorate.cluster.removal import node_references
@@ -101,11 +101,7 @@ def clean_up(host: Host, node: str) -> list[Trace]:
     guest_records.forget_nodes(host.cfs, lambda name: name == node)
     change_files(host, lambda path, text: node_references.clean(path, text, node, addresses))
     if guests := [vmid for vmid, guest in host.cfs.guests().items() if guest.node == node]:
-        host.out.warning(
-            f"'{host.cfs.root}/nodes/{node}' stays: it has the configuration of {len(guests)} guests"
-            f" ({', '.join(map(str, sorted(guests)))}). Move the files of those that are to go on to the"
-            " directory of another node"
-        )
+        host.out.warning(f"'{host.cfs.root}/nodes/{node}' stays: {stranded_text(node, sorted(guests))}")
     elif host.cfs.exists(f"nodes/{node}"):
         shutil.rmtree(host.cfs.root / "nodes" / node)
     record(host.settings, f"cleaned up after node {node}")

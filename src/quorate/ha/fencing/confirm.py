@@ -26,9 +26,12 @@ def confirm_off(host: Host, node: str, user: str) -> None:
 
 
 def require_confirmable(host: Host, node: str) -> None:
-    """Raise FenceError unless ``node`` is absent from a partition that has quorum."""
-    members = host.cfs.members()
-    if node != host.node and node not in members.nodes:
+    """Raise FenceError unless ``node`` is absent from a partition that has quorum.
+
+    A node that was removed from the cluster counts as long as it has guests.
+    """
+    is_member = node == host.node or node in host.cfs.members().nodes
+    if not is_member and all(guest.node != node for guest in host.cfs.guests_fresh().values()):
         raise FenceError(f"no such node '{node}'")
     _require_absent(host.cfs, node)
 

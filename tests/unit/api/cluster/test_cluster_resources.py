@@ -127,9 +127,10 @@ def test_guests(lists: ResourceLists) -> None:
     }
 
 
-def test_guest_of_an_offline_node_is_unknown_whatever_that_last_reported(world, lists):
+@pytest.mark.parametrize("node", ["n3", "removed"])
+def test_guest_of_an_offline_node_is_unknown_whatever_that_last_reported(world, lists, node):
     assert _of(lists, kind="vm")["qemu/100"]["status"] == "running"
-    world.found[100] = Guest("n3", "qemu")
+    world.found[100] = Guest(node, "qemu")
     world.vmlist += 1
     guest = _of(lists, kind="vm")["qemu/100"]
     assert (guest["status"], guest["maxmem"], guest.keys() & {"cpu", "uptime"}) == ("unknown", 2000, set())

@@ -92,7 +92,7 @@ def guest_entry(state: State, vmid: int, pool: str | None) -> Entry:
     guest = state.guests[vmid]
     known = GUEST.known(state.guest_columns(vmid) or ())
     member = state.members.nodes.get(guest.node)
-    if member is not None and not member.online and guest.node != state.members.nodename:
+    if state.members.nodes and not (member and member.online) and guest.node != state.members.nodename:
         known = {key: known[key] for key in _CAPACITY if key in known}  # its last report outlives a node
     properties = state.properties.get(vmid, {})
     entry: Entry = {"id": f"{guest.kind}/{vmid}", "type": guest.kind, "vmid": vmid, "node": guest.node}
