@@ -114,7 +114,7 @@ def _prune(context: RunContext, directory: BackupDirectory, newest: str) -> None
             f"not pruning {len(others)} file(s) of another or unknown origin in '{directory.path}'"
         )
     times = {name: taken for name, taken in times.items() if name not in others}
-    for name in sorted(times.keys() - context.retention.kept(times) - {newest}):
+    for name in sorted(times.keys() - context.config_retention().kept(times) - {newest}):
         context.log.info(f"removing backup '{directory.path / name}'")
         for file in (name, name + CHECKSUM):
             directory.discard(directory.path / file)

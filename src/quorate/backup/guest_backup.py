@@ -21,6 +21,7 @@ from quorate.backup.archives.directory import (
     partial_name,
     size_line,
 )
+from quorate.backup.archives.job_retention import TargetJobs
 from quorate.backup.archives.origin import Origin, origin_of, own_archives
 from quorate.backup.archives.retention import Retention
 from quorate.backup.archives.writing import TargetStalledError, open_sink
@@ -62,6 +63,18 @@ class RunContext:
     @property
     def retention(self) -> Retention:
         return self.options.retention(self.target.storage_options)
+
+    def target_jobs(self) -> TargetJobs:
+        """Read the jobs whose backups this run must not prune. Raises BackupError, CfsError."""
+        jobs = TargetJobs(self.host, self.options.target)
+        for problem in jobs.problems:
+            self.log.warning(f"nothing is pruned, since it is unknown what the jobs keep: {problem}")
+        return jobs
+
+    def config_retention(self) -> Retention:
+        """Return the retention for the dumps of the cluster's configuration."""
+        retention = self.retention
+        return self.target_jobs().for_cluster_config(retention) if retention.rules else retention
 
     def hook(self, *arguments: str, **variables: str) -> None:
         """Run the hook script, if there is one. Raises BackupError."""
@@ -331,6 +344,9 @@ class GuestBackup:
         if directory is None or not retention.rules or not self._context.options["remove"]:
             return
         self.log.info(f"prune older backups with retention: {retention.to_text(', ')}")
+        retention = self._context.target_jobs().for_guest(retention, self._vmid)
+        if others := [each.job for each in retention.jobs if each.job != self._context.options.job]:
+            self.log.info(f"also keeping what these jobs keep: {', '.join(others)}")
         listing = with_recorded_damage(self._host.cfs, directory, directory.listing(self._kind, self._vmid))
         listing = own_archives(self._origin, directory, listing, self.log.info)
         # Archives from the future, after a clock was wrong, must not displace the new one

@@ -14,7 +14,7 @@ from quorate.backup.restore_test import records
 from quorate.base.errors import QuorateError
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
-from quorate.cfs.client import Cfs, Guest, Member
+from quorate.cfs.client import Cfs, Member
 from quorate.cfs.state import ClusterState, State
 from quorate.doctor.checks.archives import check_archives, check_left_archives
 from quorate.doctor.checks.backup import check_backups
@@ -187,25 +187,3 @@ def test_frequent_check_of_archives_reads_no_record_of_another_nodes_guest(world
     )
     assert (check_archives(host), 100 in read) == ([], False)
     assert [each.subject for each in check_left_archives(host)] == ["guest/100"]
-
-
-@pytest.mark.parametrize(
-    ("lines", "is_reported"),
-    [
-        ("vmid 100;storage nas;prune-backups keep-monthly=12", True),
-        ("all 1;storage nas;prune-backups keep-all=1", True),
-        ("vmid 300;storage nas;prune-backups keep-last=2;exclude-path /srv", True),
-        ("vmid 100;storage nas;prune-backups keep-last=2;exclude-path /srv", False),
-        ("vmid 100;storage nas", False),
-        ("vmid 100;storage nas;prune-backups keep-all=1;protected 1", False),
-        ("vmid 101;storage nas;prune-backups keep-monthly=12", False),
-        ("vmid 100;dumpdir /other;prune-backups keep-monthly=12", False),
-    ],
-)
-def test_doctor_reports_a_job_that_prunes_what_another_keeps(world, monkeypatch, lines, is_reported):
-    guests = {**Cfs(world.api.settings).guests(), 300: Guest("n1", "lxc")}
-    monkeypatch.setattr(Cfs, "guests", lambda _: guests)
-    first = "vzdump: a;schedule daily;vmid 100,300;storage nas;prune-backups keep-last=2"
-    text = f"{first}\n\nvzdump: b;schedule monthly;{lines}\n"
-    (world.mount / "jobs.cfg").write_text(text.replace(";", "\n\t"))
-    assert ["jobs 'a' and 'b'" in text for _, text in findings(host_of(world))] == [True] * is_reported

@@ -32,7 +32,7 @@ export function PruneDialog({ node, storage, onClose }: { node: string; storage:
       isDanger
       canSubmit={Boolean(removed?.length)}
       onSubmit={async () => {
-        tasks.notify(await change("DELETE", "/nodes/{node}/storage/{storage}/prunebackups", parameters));
+        tasks.notify(await change("DELETE", "/nodes/{node}/storage/{storage}/prunebackups", { ...parameters, digest: removed?.[0]?.digest }));
         return undefined;
       }}
       onClose={onClose}

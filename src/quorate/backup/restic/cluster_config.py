@@ -41,7 +41,7 @@ def save_config(context: RunContext, store: RepositoryStore, now: int) -> tuple[
     if context.options["remove"] and context.retention.rules:
         own = _histories(repository)[draft.cluster, draft.guest]
         times = {each.name: datetime.fromtimestamp(each.time).astimezone() for each in own}
-        store.remove(times.keys() - context.retention.kept(times) - {name}, context.log.info)
+        store.remove(times.keys() - context.config_retention().kept(times) - {name}, context.log.info)
     return name, summary.size
 
 

@@ -42,7 +42,7 @@ def save_config(context: RunContext, store: ServerStore, now: int) -> tuple[str,
     own += [each for each in group if layout.parse_stamp(each.files) == stamp and each.size is not None]
     if context.options["remove"] and not unresolved_failure(group):
         counted = {str(each.id): each.id for each in own if not (each.protected or each.has_failed)}
-        kept = context.retention.kept(
+        kept = context.config_retention().kept(
             {name: datetime.fromtimestamp(each.time).astimezone() for name, each in counted.items()}
         )
         try:

@@ -6,10 +6,8 @@ import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import combinations
 
 from quorate.access.directory import directory_of
-from quorate.backup.archives.retention import Retention
 from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.options import Options, job_target
@@ -48,7 +46,6 @@ def check_backups(host: Host) -> list[Trouble]:
             host.settings, {vmid for vmid, each in host.cfs.guests().items() if each.node == host.node}
         )
         troubles += _job_troubles(host, jobs, guests)
-        troubles += _retention_conflicts(host, jobs, guests)
         troubles += _exclusions(host, jobs, guests)
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
     return [*troubles, *_stale_locks(host), *_test_leftovers(host), *_damaged_owners(host)]
@@ -110,44 +107,6 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
             commands = ("apt install cron",) if unit == "cron" else ()
             evidence = f"'{unit}' is not running on node '{host.node}'"
             yield Trouble(Kind.BACKUP_NOT_SCHEDULED, evidence, (*commands, f"systemctl enable --now {unit}"))
-
-
-def _retention_conflicts(
-    host: Host, jobs: Mapping[str, Job], guests: Sequence[Protection]
-) -> Iterator[Trouble]:
-    """Report jobs that prune what another keeps: retention counts all of a guest's backups on a target."""
-    kinds: dict[tuple[str, str, str], set[str]] = {}
-    for guest in guests:
-        for target, names in guest.jobs_by_target().items():
-            for first, second in combinations(sorted(jobs.keys() & names), 2):
-                kinds.setdefault((target, first, second), set()).add(guest.kind)
-    for (target, first, second), shared in kinds.items():
-        one, other = (Options.load(host.settings, jobs[name].options) for name in (first, second))
-        with suppress(BackupError):  # `_job_troubles` reports an unusable storage
-            storage = check_storage(host, target).options if one["storage"] else {}
-            if any(
-                _displaces(*pair, storage, has_containers="lxc" in shared)
-                for pair in ((one, other), (other, one))
-            ):
-                evidence = (
-                    f"jobs '{first}' and '{second}' save the same guest to '{target}', and one may prune what"
-                    " the other keeps: give them the same retention and excluded paths, or separate storages"
-                )
-                commands = (f"pvesh get /cluster/backup/{first}", f"pvesh get /cluster/backup/{second}")
-                yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, commands, f"job/{first}")
-
-
-def _displaces(
-    pruner: Options, other: Options, storage: Mapping[str, object], *, has_containers: bool
-) -> bool:
-    """A job without any retention leaves the pruning to others, which is no conflict."""
-    applied, wanted = dict(pruner.retention(storage).rules), other.retention(storage).rules
-    if not applied or not pruner["remove"] or other["protected"] or storage.get("append-only"):
-        return False
-    if has_containers and {*(pruner["exclude-path"] or ())} - {*(other["exclude-path"] or ())}:
-        return True
-    keeps_all = Retention.from_options(other.given) == Retention()
-    return keeps_all or any(count > applied.get(period, 0) for period, count in wanted)
 
 
 def _exclusions(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protection]) -> Iterator[Trouble]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
@@ -10,16 +12,19 @@ from quorate.api.operations.nodes.guest.backup_access import former_guest_refusa
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.backup.archives.directory import Listing
+from quorate.backup.archives.job_retention import TargetJobs
 from quorate.backup.archives.origin import Store, histories
 from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_storage
-from quorate.cfs.client import Cfs
 from quorate.config.backup.options import RETENTION
 from quorate.node.host import Host
 from quorate.schema import All, Array, Check, Context, Integer, Object, Operation, Parameters, String
 from quorate.storage.access import Access, missing_privilege
+from quorate.storage.archive_names import ArchiveName
 from quorate.tasks import start_worker
+
+_Plan = list[tuple[Listing, Retention]]
 
 
 def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[Store, Retention]:
@@ -33,9 +38,38 @@ def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[
     return target.store, retention
 
 
-def _accessible(ctx: Context, storage: str, listing: Listing) -> Listing:
+def _plan(
+    ctx: Context, store: Store, retention: Retention, kind: str | None, vmid: str | None, *, obeys_jobs: bool
+) -> tuple[Listing, _Plan]:
+    """Return the backups that the caller may prune, and each guest's among them with its retention."""
+    host, storage = Host(settings=ctx.settings, node=ctx.node), store.storage or ""
+    listing = store.listing(kind, int(vmid) if vmid else None)
     allowed = [each for each in listing.archives if not former_guest_refusal(ctx, storage, each.name)]
-    return Listing(allowed, listing.protected, listing.damaged)
+    listing = replace(listing, archives=allowed)
+    groups = histories(host.cfs, store, listing)
+    if not obeys_jobs:
+        return listing, [(history, retention) for history in groups]
+    jobs, plan = TargetJobs(host, storage), []
+    for problem in jobs.problems:
+        raise BackupError(f"it is unknown what the jobs keep: {problem}. Fix that, or give the rules")
+    for history in groups:
+        guests: dict[int, list[ArchiveName]] = {}
+        for archive in history.archives:
+            guests.setdefault(archive.vmid or 0, []).append(archive)
+        plan += [
+            (replace(history, archives=archives), jobs.for_guest(retention, guest))
+            for guest, archives in guests.items()
+        ]
+    return listing, plan
+
+
+def _marks(plan: _Plan) -> dict[str, Mark]:
+    return {name: mark for history, retention in plan for name, mark in history.marks(retention).items()}
+
+
+def _digest(marks: Mapping[str, Mark]) -> str:
+    names = sorted(name for name, mark in marks.items() if mark == "remove")
+    return hashlib.sha256("\n".join(names).encode()).hexdigest()
 
 
 def _preview(
@@ -47,17 +81,17 @@ def _preview(
     vmid: str | None = None,
 ) -> list[dict[str, object]]:
     directory, retention = _open(ctx, storage, prune_backups)
-    listing = _accessible(ctx, storage, directory.listing(type, int(vmid) if vmid else None))
+    listing, plan = _plan(ctx, directory, retention, type, vmid, obeys_jobs=not prune_backups)
     marks: dict[str, Mark] = dict.fromkeys(listing.protected, "protected")
-    caller = Caller.of(ctx)
-    for history in histories(Cfs(ctx.settings), directory, listing):
-        marks |= history.marks(retention)
+    marks |= _marks(plan)
+    caller, digest = Caller.of(ctx), _digest(marks)
     return [
         {
             "volid": directory.label(archive.name),
             "ctime": directory.creation_time(archive),
             "type": archive.kind,
             "mark": marks.get(archive.name, "keep"),
+            "digest": digest,
             **({} if archive.vmid is None else {"vmid": archive.vmid}),
         }
         for archive in listing.archives
@@ -72,6 +106,7 @@ def _prune(
     prune_backups: Mapping[str, Any] | None = None,
     type: str | None = None,  # noqa: A002
     vmid: str | None = None,
+    digest: str | None = None,
 ) -> str:
     require(ctx, f"/storage/{storage}", "Datastore.Allocate" if vmid is None else "Datastore.AllocateSpace")
     if vmid is not None:
@@ -79,9 +114,10 @@ def _prune(
     directory, retention = _open(ctx, storage, prune_backups)
 
     def work(_upid: object) -> None:
-        listing = _accessible(ctx, storage, directory.listing(type, int(vmid) if vmid else None))
-        groups = histories(Cfs(ctx.settings), directory, listing)
-        count = sum(directory.prune(history, retention, print) for history in groups)
+        _, plan = _plan(ctx, directory, retention, type, vmid, obeys_jobs=not prune_backups)
+        if digest is not None and digest != _digest(_marks(plan)):
+            raise BackupError("nothing is removed: the backups have changed since the preview. Repeat it")
+        count = sum(directory.prune(history, rules, print) for history, rules in plan)
         print(f"pruned {count} backup(s) with retention {retention.to_text()}")
 
     task_id = storage if vmid is None else f"{vmid}@{storage}"
@@ -112,6 +148,7 @@ OPERATIONS: Final = [
                     "ctime": Integer(description="Creation time.", unit="epoch"),
                     "type": String(description="Guest type.", enum=("qemu", "lxc", "openvz", "unknown")),
                     "vmid": Integer(description="Guest.", optional=True),
+                    "digest": String(description="Identifies the set of backups that would be removed."),
                     "mark": String(
                         description="Protected backups, and those without a standard name, always stay.",
                         enum=("keep", "remove", "protected", "renamed"),
@@ -129,7 +166,15 @@ OPERATIONS: Final = [
         name="delete",
         description="Remove the backups that a retention policy does not keep.",
         handler=_prune,
-        parameters=_PARAMETERS,
+        parameters={
+            **_PARAMETERS,
+            "digest": String(
+                description="From a preview: fail unless exactly its backups would be removed."
+                " Not available in Proxmox VE.",
+                optional=True,
+                max_length=64,
+            ),
+        },
         returns=String(description="Task ID."),
         permission=All(
             note="Needs Datastore.Allocate on the storage; with 'vmid', Datastore.AllocateSpace there and"

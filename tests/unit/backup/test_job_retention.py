@@ -1,0 +1,104 @@
+"""No run prunes a backup that one of the guest's jobs keeps."""
+
+import random
+from datetime import datetime, timedelta
+
+import pytest
+
+from quorate.backup.archives.retention import JobRetention, Retention
+from quorate.schema import ApiError
+from quorate.schema.calendar import parse_schedule
+from tests.unit.backup.backup_world import api as api, world as world
+
+PRUNE = "/nodes/n1/storage/nas/prunebackups"
+
+
+def configure(world, job):
+    (world.mount / "storage.cfg").write_text(
+        "dir: nas\n\tpath /nas\n\tcontent backup\n\tprune-backups keep-last=1\n\n"
+        "dir: alias\n\tpath /nas\n\tcontent backup\n\n"
+        "dir: other\n\tpath /other\n\tcontent backup\n"
+    )
+    (world.mount / "jobs.cfg").write_text(f"vzdump: a;schedule daily;{job}\n".replace(";", "\n\t"))
+    return [world.old_backup(day, vmid=101) for day in (1, 2, 3)]
+
+
+@pytest.mark.parametrize(
+    ("job", "is_kept"),
+    [
+        ("vmid 101;storage nas;prune-backups keep-last=5", True),
+        ("all 1;storage nas;prune-backups keep-all=1", True),
+        ("pool shop;storage nas;prune-backups keep-daily=5", True),
+        ("vmid 101;storage nas;prune-backups keep-last=5;enabled 0", True),
+        ("vmid 101;storage nas;prune-backups keep-last=5;node n2", True),
+        ("vmid 101;storage alias", True),
+        ("vmid 101;dumpdir /nas/dump;maxfiles 5", True),
+        ("vmid 101;storage nas;prune-backups keep-last=many", True),
+        ("vmid 101;storgae nas;prune-backups keep-last=5", True),
+        ("vmid 100;storage nas;prune-backups keep-last=5", False),
+        ("exclude 101;storage nas;prune-backups keep-last=5", False),
+        ("vmid 101;storage other;prune-backups keep-last=5", False),
+        ("vmid 101;storage nas;prune-backups keep-all=1;protected 1", False),
+    ],
+)
+def test_manual_backup_prunes_nothing_that_a_job_keeps(world, job, is_kept):
+    old = configure(world, job)
+    world.back_up(vmid=101)
+    assert [path.exists() for path in old] == [is_kept] * 3
+
+
+def test_backup_expires_once_no_rule_keeps_it(world):
+    old = configure(world, "vmid 101;storage nas;prune-backups keep-last=2")
+    world.back_up(vmid=101)
+    assert [path.exists() for path in old] == [False, False, True]
+
+
+def test_prune_by_the_storages_rules_spares_what_a_job_keeps_but_given_rules_do_not(world):
+    old = configure(world, "vmid 101;storage nas;prune-backups keep-last=2")
+    unrelated = [world.old_backup(day) for day in (1, 2)]
+    assert [row["mark"] for row in world.api("GET", PRUNE, vmid=101)] == ["remove", "keep", "keep"]
+    world.api("DELETE", PRUNE)
+    assert [path.exists() for path in (*old, *unrelated)] == [False, True, True, False, True]
+    world.api("DELETE", PRUNE, **{"prune-backups": "keep-last=1"})
+    assert [path.exists() for path in old] == [False, False, True]
+
+
+def test_prune_with_a_digest_removes_only_what_its_preview_listed(world):
+    rules, old = {"prune-backups": "keep-last=1"}, [world.old_backup(day) for day in (1, 2)]
+    digest = world.api("GET", PRUNE, **rules)[0]["digest"]
+    new = world.old_backup(3)
+    with pytest.raises(ApiError, match="changed since the preview"):
+        world.api("DELETE", PRUNE, digest=digest, **rules)
+    assert all(path.exists() for path in old)
+    world.api("DELETE", PRUNE, digest=world.api("GET", PRUNE, **rules)[0]["digest"], **rules)
+    assert [path.exists() for path in (*old, new)] == [False, False, True]
+
+
+def test_cluster_config_that_a_job_keeps_survives_a_manual_run(world, monkeypatch):
+    def dump(_database, directory, now):
+        (path := directory / f"config-{now}.sql.gz").write_bytes(b"dump")
+        return path
+
+    monkeypatch.setattr("quorate.configdb.backups.create", dump)
+    configure(world, "cluster-config 1;storage nas;prune-backups keep-last=2")
+    for _ in range(3):
+        world.back_up(cluster_config=1)
+    assert len([*world.dump.glob("cluster-config/n1/*.sha256")]) >= 2
+
+
+@pytest.mark.parametrize(("monthly_at", "rivals"), [("04:00", 0), ("02:00", 1)])
+def test_daily_job_does_not_displace_a_monthly_jobs_backups(monthly_at, rivals):
+    """At the same time, either job may be first. That matters if the two exclude different paths."""
+    rules = {"daily": Retention((("last", 7),)), "monthly": Retention((("last", 3),))}
+    schedules = {"daily": "02:00", "monthly": f"*-*-1 {monthly_at}"}
+    jobs = tuple(JobRetention(name, rules[name], parse_schedule(schedules[name]), rivals) for name in rules)
+    times, order = {}, random.Random(1)
+    for day in (datetime(2021, 1, 1) + timedelta(days) for days in range(200)):  # noqa: DTZ001
+        due = ["daily", "monthly"] if day.day == 1 else ["daily"]
+        for turn, name in enumerate(order.sample(due, len(due)) if rivals else due):
+            hour = int(schedules[name][-5:-3])
+            times[f"{name} {day:%m-%d}"] = day + timedelta(hours=hour, minutes=10 * turn)
+            times = {each: times[each] for each in Retention(rules[name].rules, jobs).kept(times)}
+    expected = {"monthly 05-01", "monthly 06-01", "monthly 07-01", *(f"daily 07-{n}" for n in range(13, 20))}
+    assert expected <= times.keys()
+    assert len(times) <= len(expected) + 3 * rivals
