@@ -4,10 +4,10 @@ from contextlib import contextmanager
 
 from bench.compare import clone_of
 from lab.cluster import wait_api, wait_writable
-from lab.roots.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
+from lab.roots.layer import DAEMONS, HA_DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
 
-VERSIONS = {"824094b": "0.1.0", "d0239d2": "0.3.0", "366af23": "0.4.0"}
+VERSIONS = {"824094b": "0.1.0", "d0239d2": "0.3.0", "366af23": "0.4.0", "68e9791": "0.5.0"}
 """The version that each released commit reports."""
 NEW_SOURCE, NEW_LAYER = "/srv/new/src", "/srv/new/layer"
 RELOADED = ("pvedaemon", "pveproxy")
@@ -40,6 +40,8 @@ def upgrade(node):
     for daemon in DAEMONS:
         node.systemctl("reload-or-restart" if daemon in RELOADED else "restart", daemon)
     node.systemctl("start", "pve-guests-stop")
+    for daemon in reversed(HA_DAEMONS):
+        node.run(["systemctl", "try-restart", daemon], timeout=180)
     wait_api(node)
     wait_writable(node)
     assert version(node) == __version__

@@ -11,7 +11,7 @@ from tests.lab.support_warnings import SERVICE_RESTART
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 
-@pytest.fixture(scope="module", params=["d0239d2", "366af23"])
+@pytest.fixture(scope="module", params=["d0239d2", "366af23", "68e9791"])
 def nodes(request, laboratories, tmp_path_factory):
     with released_pair(laboratories, request.param, tmp_path_factory.mktemp("layer")) as lab:
         old, new = lab.nodes

@@ -127,6 +127,16 @@ def test_backups_of_version_0_4_get_durable_records_or_are_adopted(node):
     sh(node, f"pvesm verify-backup {container}; pvesm verify-backup {vm}; pvesm remove old")
 
 
+def test_backups_of_version_0_5_are_listed_and_intact(node):
+    sample = (ROOT / "tests/vectors/released/68e9791/repository.tar.gz").read_bytes()
+    node.write_file("/root/sample", base64.b64encode(sample).decode())
+    sh(node, "mkdir -p /srv/last/locks; base64 -d sample | tar xzmC /srv/last")
+    sh(node, "pvesm add restic last --repository /srv/last --password released-0.5 --password-saved 1")
+    container, vm = sorted(backups(node, "last"))
+    assert ("-lxc-200-" in container, "-qemu-100-" in vm) == (True, True)
+    sh(node, f"pvesm verify-backup {container}; pvesm verify-backup {vm}; pvesm remove last")
+
+
 def test_recovery_sheet_creates_nothing_at_a_mistyped_path(node):
     options = re.search("pvesm add restic repo (.*) -$", sh(node, "pvesm recovery-sheet repo"), re.M)[1]
     command = f"pvesm add restic again {options} {PASSWORD} --password-saved 1"

@@ -91,6 +91,7 @@ def test_all_commands_are_looked_at():
         "d0239d2 ha-manager add",
         "d0239d2 pct create",
         "366af23 pvesm maintain",
+        "68e9791 qm confinement enable",
     } <= {call.id for call in CALLS}
 
 
