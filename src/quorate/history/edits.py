@@ -6,7 +6,7 @@ import difflib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from quorate.config.lines import decode
+from quorate.config.lines import decode, split_lines
 from quorate.revisions.database import Row, contents
 from quorate.revisions.masking import mask_line
 from quorate.revisions.paths import guest_config, is_identity, is_secret
@@ -98,11 +98,11 @@ def difference(edit: Edit) -> list[str]:
     if edit.path.endswith("/"):
         return []
     old, new = decode(edit.source or b""), decode(edit.target or b"")
-    if is_secret(edit.path) or "PRIVATE KEY-----\n" in (old + new).replace("\r", ""):
+    if is_secret(edit.path) or "PRIVATE KEY-----\n" in (old + new).replace("\r", "\n"):
         return ["@ the content is private"]
     if "\0" in old + new:
         return ["@ binary content"]
-    lines = _lines(*(text.removesuffix("\n").split("\n") if text else [] for text in (old, new)))
+    lines = _lines(*([line.removesuffix("\n") for line in split_lines(text)] for text in (old, new)))
     return [sign + printable(_masked(edit.path, line.rstrip("\r"))) for sign, line in lines]
 
 

@@ -8,14 +8,19 @@ from typing import Final
 MASK: Final = "<hidden>"
 _WORDS: Final = "passw|passphrase|[_-](?:pass|pwd?|psk|kg)$|secret|key|token|ticket|otp|challenge|community"
 _FREE_FORM: Final = "body|cmd-opts|code|command|data|env|header|input-data|tfa|url|value|lxc\\.environment.*"
-_PUBLIC: Final = "keyboard|keyctl|tokenid|tokens|password-saved|pre-enrolled-keys"
+_PUBLIC: Final = (
+    "generate-password|hotplug|keep-secrets|keyboard|keyctl|password-saved|pre-enrolled-keys|renew-secrets"
+    "|token-coefficient|tokenid|tokens"
+)
 _NAME: Final = re.compile(f"(?i)(?!(?:{_PUBLIC})$)(?:.*(?:{_WORDS}).*|{_FREE_FORM})")
 _INLINE: Final = re.compile(
     r"""(?i)((?:pass(?:w\w{0,9})?|secret|token|key|community|[_-](?:pwd?|psk|kg))"?\s?[=:]\s?)("[^"]*"|[^\s,;&]+)"""
 )
 _LOGIN: Final = re.compile(r"(://[^\s/:@]{0,200}:)[^\s@]{1,500}(?=@)")
 _PREFIXED: Final = re.compile(r"""(?i)(authorization: ?\w+ |\bsecret,\S{0,200}?\bdata=)[^\s'"]+""")
-_LINE: Final = re.compile(r"([\s#]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S")
+_USER: Final = re.compile(r"(?i)\W*user\s*:")
+"""Also a line that is commented out or misspelled."""
+_LINE: Final = re.compile(r"([\s#\ufeff]*)([\w.-]{1,60})(\s*[:=]\s*|\s+)\S")
 
 
 def is_secret_name(name: str) -> bool:
@@ -34,7 +39,7 @@ def mask_value(text: str) -> str:
 
 
 def mask_line(line: str) -> str:
-    if line.lstrip().startswith("user:") and len(fields := line.split(":")) > 8:
+    if _USER.match(line) and len(fields := line.split(":")) > 8:
         return ":".join([*fields[:8], MASK, ""]) if fields[8].strip() not in ("", "x") else line
     if re.match(r"token:[^:\s]+![^:\s]+:|acl:", line):  # of user.cfg, which has no token's secret
         return line

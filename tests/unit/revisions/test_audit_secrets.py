@@ -75,3 +75,25 @@ def test_difference_masks(path, line):
 
 def test_corosyncs_token_timeout_is_no_secret():
     assert difference(Edit("corosync.conf", None, b"  token: 3000")) == ["+  token: 3000"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("user.cfg", "user:a@pve:1:0:::::{0}:\ngroup:g:::\nuser :b@pve:1:0:::::{0}:\n"),
+        ("user.cfg", "group:g:::\n#user:a@pve:1:0:::::{0}:\nUser:b@pve:1:0:::::{0}:\n"),
+        ("storage.cfg", "chap_pass {0}\niscsi: a\n\tchap_pass {0}\n"),
+    ],
+)
+def test_difference_masks_a_file_however_it_was_saved(path, text, end, encoding):
+    clean, saved = text.format(MARK).encode(), text.format(MARK).replace("\n", end).encode(encoding)
+    assert len(difference(Edit(path, None, saved))) == 3
+    for source, target in ((None, saved), (clean, saved), (saved, clean)):
+        assert MARK not in str(difference(Edit(path, source, target)))
+
+
+@pytest.mark.parametrize(("name", "is_shown"), [("hotplug", True), ("otp", False), ("totp", False)])
+def test_option_that_only_resembles_a_secret_is_shown(name, is_shown):
+    assert (MARK in str(difference(Edit("a.conf", None, f"{name}: {MARK}".encode())))) == is_shown
