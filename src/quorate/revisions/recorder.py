@@ -33,6 +33,8 @@ _JOURNAL: Final = "/run/systemd/journal/socket"
 class Recorder:
     def __init__(self, settings: Settings, node: str) -> None:
         self.error = ""
+        self.needs_checkpoint = True
+        """The write-ahead log may have content that was removed, also before a restart."""
         self._settings, self._path, self._node = settings, settings.history, node
         self._open: tuple[Database, Writer, int] | None = None
         self._logged: set[str] = set()
@@ -81,8 +83,9 @@ class Recorder:
         with transaction(db):
             for each in notices:
                 put_change(db, each["change"] | {"node": self._node})
-        if expires or erases:
-            db.execute("PRAGMA wal_checkpoint(TRUNCATE)")  # the log still has the removed content
+        if self.needs_checkpoint or expires or erases:
+            # A reader blocks the checkpoint, which SQLite reports only in the result
+            self.needs_checkpoint = bool(db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0])
         edits = {each["change"]["id"] for each in notices if "program" in each["change"]}
         own = (each.values.get("change") for each in received if each.node == self._node)
         ended = (str(each.get("id")) for each in own if isinstance(each, dict) and "result" in each)

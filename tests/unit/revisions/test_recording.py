@@ -18,10 +18,10 @@ from quorate.pmxcfs.daemon.authors import Authors
 from quorate.pmxcfs.tree.feed import Feed
 from quorate.revisions import gaps, retention
 from quorate.revisions.database import HistoryError, connect, contents
-from quorate.revisions.events import OVERLOAD
+from quorate.revisions.events import OVERLOAD, Notice
 from quorate.revisions.paths import is_recorded
 from quorate.revisions.recorder import Recorder
-from quorate.revisions.writer import BURST
+from quorate.revisions.writer import BURST, Batch
 from tests.unit.revisions import recorded_node
 from tests.unit.revisions.recorded_node import MOVED, VM, Node
 
@@ -122,6 +122,29 @@ def test_secrets_expire_first(node):
     for hour in range(8 * 24, 401 * 24):
         retention.expire(node.db, hour * 3600)
     assert not node.rows()
+
+
+def test_erased_secret_leaves_the_log_once_a_long_reader_has_finished(node, tmp_path, monkeypatch):
+    monkeypatch.setattr("quorate.revisions.database.BUSY_SECONDS", 0)
+    path, tree = tmp_path / "history.db", node.tree
+    recorder, tree.feed = Recorder(SimpleNamespace(history=path), "n1"), Feed(tree.root, lambda _: None)
+
+    def record(*notices):
+        events = [*tree.feed.take(tree.root), *(Notice("n1", each) for each in notices)]
+        recorder.record(Batch(events, tree.root.version, 0, node.now, 1, {1: "n1"}))
+        assert recorder.error == ""
+
+    record()
+    node.put(VM, b"#s3cret")
+    record()
+    with closing(connect(path)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM revisions").fetchall()
+        record({"erase": VM})
+        assert recorder.needs_checkpoint
+    record()
+    assert (recorder.needs_checkpoint, (tmp_path / "history.db-wal").stat().st_size) == (False, 0)
+    recorder.close()
 
 
 def test_erase_spares_similar_names(node):

@@ -122,8 +122,8 @@ class History:
             self._broadcast(Message(MessageType.UPDATE, Update(STATUS_KEY, value).parts()))
 
     def _hand_over(self) -> None:
-        now = time.monotonic()
-        has_work = self._feed.events or self._recorder.error or now >= self._upkeep_at
+        now, recorder = time.monotonic(), self._recorder
+        has_work = self._feed.events or recorder.error or recorder.needs_checkpoint or now >= self._upkeep_at
         is_due = self._wanted > self._started or (has_work and now >= self._rest_until)
         if is_due and self._finished == self._started:
             self._upkeep_at = now + UPKEEP_SECONDS
