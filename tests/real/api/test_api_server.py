@@ -215,6 +215,8 @@ def test_unknown_path_method_format(host: ApiHost, alice: Session) -> None:
     assert host.request("GET", "/api2").reason == "no such uri"
     assert host.request("PATCH", "/api2/json/version").reason == "method 'PATCH' not available"
     assert host.request("GET", "/nothing").reason == "no such file '/nothing'"
+    for path in ("/manual/guide/nothing.html", "/manual/guide/"):
+        assert host.request("GET", path).status == 404
 
 
 def test_limits_of_a_request(host: ApiHost, alice: Session) -> None:

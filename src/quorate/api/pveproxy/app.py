@@ -50,7 +50,7 @@ from quorate.api.pveproxy.forward import RequestForwarder
 from quorate.api.pveproxy.request_metrics import OTHER, RequestMetrics
 from quorate.api.pveproxy.throttle import LoginThrottle
 from quorate.api.pveproxy.tokens import TokenCache
-from quorate.api.pveproxy.webfiles import WebFiles
+from quorate.api.pveproxy.webfiles import MANUAL, WebFiles
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import is_online
@@ -211,7 +211,9 @@ class App:
             return Refusal(500, f"got timeout while reading the file '{request.path}'").answer()
         if isinstance(answer, Answer):
             return answer
-        return Refusal(500, f"no such file '{request.path}'").answer()
+        # Proxmox VE answers 500 for an unknown path, and has no manual under this one
+        status = 404 if request.path.startswith(f"/{MANUAL}/") else 500
+        return Refusal(status, f"no such file '{request.path}'").answer()
 
     async def _answer(self, request: Request, address: Address) -> Outcome:
         try:
