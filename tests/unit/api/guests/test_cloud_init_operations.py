@@ -143,6 +143,18 @@ def test_compressed_snippet_arrives_unchanged_and_is_erased_with_its_option(api)
     assert b"secret" not in api.settings.at(VOLUME).read_bytes()
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_snippet_arrives_as_plain_utf_8_however_it_was_saved(api, encoding):
+    (api.settings.mountpoint / "storage.cfg").write_text(
+        "dir: disks\n\tpath /disks\n\tcontent images,snippets\n"
+    )
+    snippet = "#cloud-config\nhostname: zürich\n"
+    api.settings.at("/disks/snippets").mkdir(parents=True)
+    api.settings.at("/disks/snippets/user.yaml").write_text(snippet, encoding)
+    store_vm(api, cicustom="user=disks:snippets/user.yaml")
+    assert regenerate(api, "user-data") == snippet.encode()
+
+
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory):
     """Key files by name, as ssh-keygen writes them."""

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.config.lines import decode, split_mark
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, documents
 from quorate.guests.qemu.cloudinit.cloud_options import stored_problems
@@ -233,4 +234,5 @@ def _custom(host: Host, volid: str) -> str:
         raise StorageError(f"unable to read '{volid}': {err.strerror}") from err
     if len(content) > MAX_CUSTOM:
         raise StorageError(f"'{volid}' is too large: {MAX_CUSTOM} bytes are possible")
-    return content.decode("utf-8", "surrogateescape")
+    # cloud-init recognizes a snippet by its first bytes, and a compressed one must stay as it is
+    return split_mark(decode(content, errors="surrogateescape"))[1]
