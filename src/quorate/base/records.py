@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 from quorate.base.dataclass import dataclass
 from quorate.base.durable import sync_directory, write_file
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 
 T = TypeVar("T")
 
@@ -35,7 +36,7 @@ class Record:
     def read(self, parse: Callable[[Any], T], *, if_corrupt: T | None = None, advice: str = "") -> T | None:
         """Return None for a missing file. Raise if it is unreadable, or corrupt without ``if_corrupt``."""
         try:
-            values = json.loads(self.path.read_bytes())
+            values = parse_json(self.path.read_bytes())
             if self.version is not None and (version := values.pop("version")) != self.version:
                 raise ValueError(f"version {version}")
             return parse(values)

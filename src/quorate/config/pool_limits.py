@@ -9,6 +9,8 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from quorate.base.json_text import parse_json
+
 FILE: Final = "pool-limits.json"
 VERSION: Final = 1
 MAX_LIMIT: Final = 1 << 40
@@ -63,7 +65,7 @@ def lineage(*pools: str) -> list[str]:
 
 
 def _parse(content: bytes) -> dict[str, Any]:
-    document = json.loads(content)
+    document = parse_json(content)
     if not isinstance(document, dict) or not isinstance(document.get("pools"), dict):
         raise ValueError("expected a JSON object with 'pools'")
     if document.get("version") != VERSION:

@@ -379,7 +379,14 @@ def test_creating_an_existing_pool_keeps_its_limits(site):
 
 @pytest.mark.parametrize(
     "content",
-    ["", "[]", '{"version": 2, "pools": {}}', '{"version": 1, "pools": {"team": {"cores": "8"}}}', "\udcff"],
+    [
+        "",
+        "[]",
+        '{"version": 2, "pools": {}}',
+        '{"version": 1, "pools": {"team": {"cores": "8"}}}',
+        "\udcff",
+        pytest.param("[" * 50_000, id="deep"),
+    ],
 )
 def test_damaged_limits_refuse_only_increases_in_pools(site, content):
     (site.root / "pool-limits.json").write_text(content, errors="surrogateescape")
