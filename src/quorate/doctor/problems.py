@@ -225,6 +225,11 @@ class Kind(Enum):
         "a VM cannot start on its node",
         "A VM that runs keeps running, but its next start on this node fails, also one by HA or at boot.",
     )
+    GUEST_CONFIG_IGNORED = (
+        _WARNING,
+        "a line of a guest's config has no effect",
+        "The guest runs with the default instead, which may leave out a disk or its protection.",
+    )
     VM_IO_ERROR = (
         _ERROR,
         "a VM is paused after a disk error",

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Protocol
 
 from quorate.cfs.client import Guest
-from quorate.config.guest import DIRECTORIES, path_of
+from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.guests.core import usage as guest_usage
 from quorate.guests.core.config import sizing as guestconf
@@ -104,7 +104,7 @@ class Guests:
                 whole = False  # it goes to another node in this moment
                 continue
             text = decode(content)
-            for mistake in guestconf.mistakes(text, path_of(self._node, guest.kind, vmid)):
+            for mistake in guestconf.mistakes(GuestFile(text), path_of(self._node, guest.kind, vmid)):
                 _log.warning("%s", mistake)
             parse = guestconf.virtual_machine if guest.kind == "qemu" else guestconf.container
             confs[vmid] = (version, guest, parse(vmid, text))

@@ -12,6 +12,7 @@ from quorate.cfs.client import Cfs, Guest
 from quorate.cli.commands.qm import main as qm, show as qm_show
 from quorate.cli.commands.qm.terminal import parse_escape
 from quorate.cli.framework.commandtree import CommandFailed
+from quorate.doctor.checks.guest_configs import check_guest_configs
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, text_of
@@ -61,6 +62,20 @@ def test_the_list_has_columns_of_fixed_width(
     assert " paused " in said(api, capsys, "list", "--full")
     rows.clear()
     assert said(api, capsys, "list") == ""
+
+
+def test_line_without_effect_is_named_by_the_command_and_by_health(api, capsys):
+    host = Host(settings=api.settings, node="n1")
+    assert check_guest_configs(host) == []
+    for name, text in (("qemu-server/100", "Cores: 2\n"), ("lxc/200", "lxc.cap.drop: a\ntags:\nMp0: x\n")):
+        (path := api.settings.mountpoint / f"nodes/n1/{name}.conf").parent.mkdir(exist_ok=True)
+        path.write_text(text)
+    assert qm.main(["config", "100"], api.settings) == 0
+    assert capsys.readouterr() == ("", "file '100.conf' line 1 - ignore config line: Cores: 2\n")
+    assert [each.evidence for each in check_guest_configs(host)] == [
+        "file '/etc/pve/nodes/n1/qemu-server/100.conf' line 1",
+        "file '/etc/pve/nodes/n1/lxc/200.conf' line 3",
+    ]
 
 
 def test_state_and_configuration(api: Api, capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,6 +10,7 @@ from quorate.api.pveproxy.proxyconfig import parse_proxy_config
 from quorate.config import datacenter, guest, node, replication, storage
 from quorate.config.availability import ha
 from quorate.config.backup import jobs as backup_jobs
+from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.corosync import conf
 from quorate.guests.core.config.sizing import mistakes, virtual_machine
@@ -245,7 +246,7 @@ def test_second_factors_name_the_line_and_no_secret():
 
 def test_a_guest_that_is_not_as_somebody_wrote():
     text = "# note\nmemory: 2 GB\ncores = 4\nname:  \nlxc.idmap: u 0 1 1\n\n[snap]\nmemory: x\n"
-    assert mistakes(text, "100.conf") == [
+    assert mistakes(GuestFile(text), "100.conf") == [
         "file '100.conf' line 2 - 'memory': '2 GB' is no number above 0",
         "file '100.conf' line 3 - ignore config line: cores = 4",
         "file '100.conf' line 4 - ignore config line: name:",

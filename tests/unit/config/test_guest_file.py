@@ -106,7 +106,7 @@ def test_a_section_that_is_there_twice_is_told():
     text = "cores: 1\n\n[snap]\ncores: 2\n\n[snap]\ncores: 3\n"
     assert GuestFile(text)["snap"].values["cores"] == "3"
     told = "file '100.conf' line 3 - section 'snap' stands there again below, where it counts"
-    assert mistakes(text, "100.conf") == [told]
+    assert mistakes(GuestFile(text), "100.conf") == [told]
 
 
 def test_a_change_leaves_the_rest():

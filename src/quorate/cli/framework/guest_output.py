@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping
 
+from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import escape
+from quorate.guests.core.config.sizing import mistakes
 
 
 def print_pending(rows: Iterable[Mapping[str, object]]) -> None:
@@ -17,6 +20,12 @@ def print_pending(rows: Iterable[Mapping[str, object]]) -> None:
             print(f"new {key}: {one_line(row['pending'])}")
         if "delete" in row:
             print(f"del {key}: {one_line(row.get('value', ''))}")
+
+
+def print_mistakes(file: GuestFile) -> None:
+    """Warn of the lines that have no effect, since the list of options omits them."""
+    for mistake in mistakes(file, f"{file.vmid}.conf"):
+        print(one_line(mistake), file=sys.stderr)
 
 
 def one_line(value: object) -> str:

@@ -10,9 +10,11 @@ from quorate.api.operations.nodes.lxc.config import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commands.pct.declare import CT, api_commands, own_command
 from quorate.cli.framework.commandtree import Command
-from quorate.cli.framework.guest_output import one_line, print_pending
+from quorate.cli.framework.guest_output import one_line, print_mistakes, print_pending
 from quorate.cli.framework.operation_commands import Entry, by_name, call
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc.config.options import ENVIRONMENT
+from quorate.node.host import Host
 from quorate.schema import Boolean, String
 from quorate.tasks import local_node
 
@@ -42,6 +44,7 @@ def _config(settings: Settings, params: dict[str, Any]) -> int:
     ]
     for key, value in (*sorted(config.items()), *raw):
         print(f"{key}: {one_line(value) if key == 'description' else value}")
+    print_mistakes(ConfigStore(Host(settings=settings), int(params["vmid"]), "lxc").read())
     return 0
 
 

@@ -16,7 +16,7 @@ from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import own_command
 from quorate.cli.commands.qm.status import status_command
 from quorate.cli.framework.commandtree import Command, CommandFailed
-from quorate.cli.framework.guest_output import one_line, print_pending
+from quorate.cli.framework.guest_output import one_line, print_mistakes, print_pending
 from quorate.cli.framework.operation_commands import by_name, call
 from quorate.cli.framework.snapshot_tree import print_snapshot_tree
 from quorate.doctor.checks.passthrough import preview_devices
@@ -102,6 +102,7 @@ def _config(settings: Settings, params: dict[str, Any]) -> int:
     for key, value in sorted(found.items()):
         if key != "digest":
             print(f"{key}: {one_line(value) if key == 'description' else value}")
+    print_mistakes(read_config(Host(settings=settings), int(params["vmid"])))
     return 0
 
 

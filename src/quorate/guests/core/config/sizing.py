@@ -22,8 +22,8 @@ LARGEST_NUMBER: Final = 1 << 26
 """MiB of memory, 64 TiB: more is a typo."""
 
 _NUMBERS: Final = ("memory", "sockets", "cores")
-_RAW: Final = re.compile(r"lxc\.[\w.-]+\s*[:=].*", re.DOTALL)
-"""Raw LXC settings in a container's config."""
+_RAW: Final = re.compile(r"lxc\.[\w.-]+\s*[:=].*|(?:tags|nameserver|searchdomain):\s*\Z", re.DOTALL)
+"""Raw LXC settings in a container's config, and empty lists."""
 _RAW_CPUSET: Final = re.compile(r"^\s*lxc\.cgroup2?\.cpuset\.cpus\s*[:=]", re.MULTILINE)
 _NIC: Final = re.compile(r"net\d{1,2}")
 
@@ -52,12 +52,11 @@ def default_value(text: str, key: str) -> str:
     return properties(text, key).get(key, "")
 
 
-def mistakes(text: str, file: str) -> list[str]:
+def mistakes(whole: GuestFile, file: str) -> list[str]:
     """Report duplicate sections, and lines of the current section that are ignored.
 
     Because of these, the guest may have a different size than intended.
     """
-    whole = GuestFile(text)
     current = whole.current
     wrong = {
         key: f"'{value}' is no number above 0"

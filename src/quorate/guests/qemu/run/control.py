@@ -18,6 +18,7 @@ from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core import recovery_notes
+from quorate.guests.core.config.sizing import mistakes
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
 from quorate.guests.core.replicas.starting import before_start
@@ -106,6 +107,8 @@ def start(
         if running_pid(host.settings, vmid) is not None:
             raise GuestError(f"VM {vmid} already running")
         require_stopped_elsewhere(host, vmid)
+        for mistake in mistakes(file, f"{vmid}.conf"):
+            host.out.warning(mistake)
         before_start(host, vmid, "qemu", file)
         if suspended:
             state = SavedState.of(file.current.values)
