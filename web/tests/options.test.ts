@@ -42,8 +42,11 @@ describe("datacenter options", () => {
     }
   });
 
-  it("preselects the secure migration type", () => {
-    expect(changeOf(row("migration"), fieldValues(row("migration"), undefined), undefined)).toEqual({ set: "type=secure" });
+  it.each(["migration", "replication"])("stores no %s option while its fields have their defaults", (key) => {
+    const defaults = fieldValues(row(key), undefined);
+    expect(changeOf(row(key), defaults, undefined)).toEqual({ delete: true });
+    expect(changeOf(row(key), defaults, { type: "secure" })).toEqual({ delete: true });
+    expect(changeOf(row(key), { ...defaults, network: "10.0.0.0/24" }, undefined)).toEqual({ set: "type=secure,network=10.0.0.0/24" });
   });
 
   it("keeps sub-keys that it does not know", () => {

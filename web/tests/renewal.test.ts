@@ -41,7 +41,7 @@ beforeEach(async () => {
   });
   session = await import("../src/api/session");
   client = await import("../src/api/client");
-  await session.logIn("alice", "secret", "pve");
+  await session.logIn("alice", "secret");
   expect(logins).toEqual([{ username: "alice", password: "secret" }]);
 });
 
@@ -78,7 +78,7 @@ describe("a ticket", () => {
     expect(session.getState()).toMatchObject({ kind: "in", expired: true, session: { username: "alice@pve" } });
     await vi.advanceTimersByTimeAsync(4 * QUARTER_MS);
     expect(logins).toHaveLength(2);
-    await session.logIn("alice@pve", "secret", "pve");
+    await session.logIn("alice@pve", "secret");
     expect(session.getState()).toMatchObject({ kind: "in", expired: false, session: { csrf: "token 3" } });
     await vi.advanceTimersByTimeAsync(QUARTER_MS);
     expect(logins[3]).toEqual({ username: "alice@pve", password: ticketOf(3) });

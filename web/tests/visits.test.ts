@@ -60,34 +60,52 @@ describe("a change that was refused because the session has ended", () => {
   it("waits, and is sent with the rights of the same user", async () => {
     let ticketIsGood = false;
     const log = serve(() => (ticketIsGood ? taken() : refusal()));
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
     expect(await outcome(change)).toBeUndefined();
     expect(session.getState()).toMatchObject({ kind: "in", expired: true });
     ticketIsGood = true;
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     expect(await outcome(change)).toBe("done");
     expect(log.map((sent) => sent.csrf)).toEqual(["for alice", "for alice"]);
   });
 
+  it("fails instead of asking for another login if it is refused again", async () => {
+    const log = serve(refusal);
+    await session.logIn("alice", "x");
+    const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
+    expect(await outcome(change)).toBeUndefined();
+    await session.logIn("alice", "x");
+    expect(await outcome(change)).toMatchObject({ status: 401 });
+    expect([log.length, session.hasExpired()]).toEqual([2, false]);
+  });
+
+  it("is not confused with one whose own password is wrong", async () => {
+    serve(() => Response.json({ message: "authentication failure", errors: { password: "wrong" } }, { status: 401 }));
+    await session.logIn("alice", "x");
+    const change = client.change("POST", "/access/tfa/{userid}", { ...deleteBob, type: "recovery", password: "y" });
+    expect(await outcome(change)).toMatchObject({ fields: { password: "wrong" } });
+    expect(session.hasExpired()).toBe(false);
+  });
+
   it("is given up when the user logs out, and nobody else sends it", async () => {
     const log = serve(refusal);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
     expect(await outcome(change)).toBeUndefined();
     session.logOut();
     expect(await outcome(change)).toMatchObject({ status: 401, message: expect.stringContaining("logged out") as string });
-    await session.logIn("root", "x", "pam");
+    await session.logIn("root", "x");
     await vi.advanceTimersByTimeAsync(10);
     expect(log).toHaveLength(1);
   });
 
   it("is given up when another user logs in over it", async () => {
     const log = serve(refusal);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
     expect(await outcome(change)).toBeUndefined();
-    await session.logIn("root", "x", "pam");
+    await session.logIn("root", "x");
     expect(await outcome(change)).toMatchObject({ status: 401 });
     expect(log).toHaveLength(1);
   });
@@ -95,11 +113,11 @@ describe("a change that was refused because the session has ended", () => {
   it("does not wait for the next user when its refusal comes after the logout", async () => {
     let answerLate: (response: Response) => void = () => undefined;
     const log = serve(() => new Promise((resolve) => (answerLate = resolve)));
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
     await vi.advanceTimersByTimeAsync(10);
     session.logOut();
-    await session.logIn("root", "x", "pam");
+    await session.logIn("root", "x");
     answerLate(refusal());
     expect(await outcome(change)).toMatchObject({ status: 401 });
     expect(session.getState()).toMatchObject({ kind: "in", expired: false });
@@ -110,7 +128,7 @@ describe("a change that was refused because the session has ended", () => {
 describe("a request without an answer", () => {
   it("may have been carried out when it was a change", async () => {
     serve(taken);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     await Promise.all(
       (["GET", "DELETE"] as const).map(async (method) => {
         vi.stubGlobal("fetch", (_: string, { signal }: RequestInit) =>
@@ -128,13 +146,13 @@ describe("a request without an answer", () => {
 describe("a read that is no longer wanted", () => {
   it("does not wait for a login", async () => {
     const log = serve(refusal);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const abort = new AbortController();
     const read = client.get("/cluster/log", {}, { signal: abort.signal });
     expect(await outcome(read)).toBeUndefined();
     abort.abort();
     expect(await outcome(read)).toBeDefined();
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     await vi.advanceTimersByTimeAsync(10);
     expect(log).toHaveLength(1);
   });
@@ -143,7 +161,7 @@ describe("a read that is no longer wanted", () => {
 describe("a renewal that is under way", () => {
   it("does not undo a logout", async () => {
     serve(taken);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     vi.advanceTimersByTime(15 * 60 * 1000); // its request is sent, not yet answered
     session.logOut();
     await vi.advanceTimersByTimeAsync(10);
@@ -157,10 +175,10 @@ describe("a refusal that was on its way while the ticket was renewed", () => {
     let round = 0;
     let answerLate: (response: Response) => void = () => undefined;
     const log = serve(() => (++round === 1 ? new Promise((resolve) => (answerLate = resolve)) : taken()));
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     const change = client.change("DELETE", "/access/users/{userid}", deleteBob);
     await vi.advanceTimersByTimeAsync(10);
-    await session.logIn("alice", "x", "pve");
+    await session.logIn("alice", "x");
     answerLate(refusal());
     expect(await outcome(change)).toBe("done");
     expect(session.getState()).toMatchObject({ expired: false });

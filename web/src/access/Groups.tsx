@@ -71,6 +71,7 @@ function GroupDialog({ group, onClose }: { group: Group | undefined; onClose: ()
     <FormDialog
       title={group ? `Edit group ${group.groupid}` : "Add group"}
       submitLabel={group ? "OK" : "Add"}
+      edited={group && comment}
       canSubmit={name !== ""}
       onSubmit={async () => {
         if (group) await change("PUT", "/access/groups/{groupid}", { groupid: name, comment });

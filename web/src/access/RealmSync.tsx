@@ -127,7 +127,7 @@ function JobDialog({ stored, realms, onClose }: { stored: Job | undefined; realm
     else await change("POST", JOB, { id, realm, schedule, enabled, ...options });
   };
   return (
-    <FormDialog title={stored ? `Edit sync job ${id}` : "Add sync job"} submitLabel="Save" canSubmit={id !== "" && schedule !== ""} fields={["id", "schedule"]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={stored ? `Edit sync job ${id}` : "Add sync job"} submitLabel="Save" edited={stored && [schedule, enabled, options]} canSubmit={id !== "" && schedule !== ""} fields={["id", "schedule"]} onSubmit={save} onClose={onClose}>
       {(errors) => (
         <>
           {!stored && <TextField label="Name" value={id} onChange={setId} isRequired autoFocus fault={errors["id"]} />}

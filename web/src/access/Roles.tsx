@@ -72,6 +72,7 @@ function RoleDialog({ role, roles, onClose }: { role: Role | undefined; roles: r
     <FormDialog
       title={role ? `Edit role ${role.roleid}` : "Add role"}
       submitLabel={role ? "OK" : "Add"}
+      edited={role && privileges}
       canSubmit={name !== ""}
       onSubmit={async () => {
         const privs = [...privileges].join(",");

@@ -9,6 +9,7 @@ import type { User } from "../api/model";
 import { mayChangeUser, useRights } from "../api/rights";
 import { current } from "../api/session";
 import { dateOf, epochOf, EXPIRY_HINT } from "../logic/dates";
+import { userOf } from "../logic/realm";
 import { additionOf, changeOf, valuesOf, type UserValues } from "../logic/userForm";
 import { DataTable } from "../shared/DataTable";
 import { DeleteDialog } from "../shared/DeleteDialog";
@@ -84,7 +85,8 @@ function UserDialog({ user, onClose }: { user: User | undefined; onClose: () => 
   const realms = usePolled(user ? null : "/access/domains", {});
   const groups = usePolled("/access/groups", {});
   const [name, setName] = useState("");
-  const [realm, setRealm] = useState("pve");
+  const [chosenRealm, setRealm] = useState("pve");
+  const { userid, realm } = userOf(name, chosenRealm, realms.data ?? []);
   const [password, setPassword] = useState("");
   const [former] = useState(() => valuesOf(user));
   const [values, setValues] = useState(former);
@@ -99,11 +101,11 @@ function UserDialog({ user, onClose }: { user: User | undefined; onClose: () => 
       title={isNew ? "Add user" : `Edit user ${user.userid}`}
       submitLabel={isNew ? "Add" : "OK"}
       size="medium"
-      canSubmit={epochOf(values.expire) !== undefined && (!isNew || (name !== "" && (!takesPassword || password.length >= 8)))}
+      canSubmit={epochOf(values.expire) !== undefined && (!isNew || (name.trim() !== "" && realms.data !== undefined && (!takesPassword || password.length >= 8)))}
       onSubmit={async () => {
         if (isNew) {
           const secret = takesPassword ? { password } : {};
-          await change("POST", "/access/users", { ...additionOf(values), userid: `${name}@${realm}`, ...secret });
+          await change("POST", "/access/users", { ...additionOf(values), userid, ...secret });
           return undefined;
         }
         const parameters = changeOf(former, values);
@@ -124,6 +126,8 @@ function UserDialog({ user, onClose }: { user: User | undefined; onClose: () => 
                 label="Realm"
                 value={realm}
                 onChange={setRealm}
+                isDisabled={userid === name.trim()}
+                fault={realms.failure?.message}
                 choices={(realms.data ?? [{ realm: "pve", comment: "" }]).map((entry) => [entry.realm, entry.comment ? `${entry.realm} (${entry.comment})` : entry.realm] as const)}
               />
               {takesPassword && (

@@ -79,7 +79,7 @@ export function ContactDialog({ name, onClose }: { name: string; onClose: () => 
     tasks.open(await change("PUT", ACCOUNT, { name, contact: contact.trim() }));
   };
   return (
-    <FormDialog title={`ACME account ${name}`} size="medium" submitLabel="Save" canSubmit={contact !== ""} fields={["contact"]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={`ACME account ${name}`} size="medium" submitLabel="Save" edited={[typed]} canSubmit={contact !== ""} fields={["contact"]} onSubmit={save} onClose={onClose}>
       {(errors) => (
         <>
           <Failure failure={account.failure} title="The account could not be read" />

@@ -28,7 +28,7 @@ export function PluginDialog({ stored, onClose }: { stored: Plugin | undefined; 
     else await change("POST", "/cluster/acme/plugins", { ...values, api, type: "dns" });
   };
   return (
-    <FormDialog title={stored ? `DNS plugin ${id}` : "Add DNS plugin"} size="medium" submitLabel="Save" canSubmit={id !== "" && api !== "" && /^\d+$/.test(delay)} fields={["id", "api", "data", "validation-delay"]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={stored ? `DNS plugin ${id}` : "Add DNS plugin"} size="medium" submitLabel="Save" edited={stored && [api, data, delay, isEnabled]} canSubmit={id !== "" && api !== "" && /^\d+$/.test(delay)} fields={["id", "api", "data", "validation-delay"]} onSubmit={save} onClose={onClose}>
       {(errors) => (
         <>
           {hooks?.length === 0 && <Alert variant="warning" isInline title="DNS plugins need the package acme.sh on each node that uses them." />}

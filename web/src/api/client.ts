@@ -53,6 +53,7 @@ export async function call<M extends Method, P extends PathOf<M>>(
 ): Promise<Envelope<ResultOf<M, P>>> {
   const visit = session.currentVisit();
   let given: ParametersOf<M, P> = parameters;
+  let hasLoggedIn = false;
   for (;;) {
     const present = session.current();
     const csrf = present?.csrf;
@@ -68,12 +69,14 @@ export async function call<M extends Method, P extends PathOf<M>>(
         given = Object.fromEntries(kept) as ParametersOf<M, P>;
         continue;
       }
-      if (failure.status !== 401 || options.quiet || session.toleratesRefusals()) throw failure;
+      // A 401 that names a parameter, or that follows a new login, is not about the ticket
+      if (failure.status !== 401 || unknown.length > 0 || hasLoggedIn || options.quiet || session.toleratesRefusals()) throw failure;
       const isOld = visit === session.currentVisit() && present !== session.current();
       if (isOld) continue; // the ticket was renewed while the answer was on its way
       const again = session.untilLoggedIn(visit, options.signal);
       if (visit === session.currentVisit()) session.expire();
       await again;
+      hasLoggedIn = true;
     }
   }
 }

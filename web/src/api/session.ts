@@ -111,9 +111,8 @@ async function finishOpenId(response: { state: string; code: string }): Promise<
 }
 
 /** Log in. A challenge is returned when a second factor is needed. Throws ApiFailure. */
-export async function logIn(username: string, password: string, realm: string): Promise<Challenge | undefined> {
-  const name = username.includes("@") ? { username } : { username, realm };
-  const data = await postTicket({ ...name, password });
+export async function logIn(userid: string, password: string): Promise<Challenge | undefined> {
+  const data = await postTicket({ username: userid, password });
   if (data.NeedTFA) return { username: data.username, ticket: data.ticket };
   accept(data);
   return undefined;

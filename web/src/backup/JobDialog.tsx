@@ -33,6 +33,11 @@ const SELECTIONS = [["all", "All, also future ones"], ["listed", "The selected o
 const MAX_OFFERED = 100;
 const FILTER_FROM = 20;
 
+/** Backups on such a storage survive the loss of the guest's node, so a new job prefers it. */
+function isOffNode(storage: Readonly<Record<string, unknown>>): boolean {
+  return !Number(storage["disable"]) && Number(storage["shared"]) === 1;
+}
+
 export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; live: Live; onClose: () => void }): ReactElement {
   const rights = useRights();
   const [typed, setForm] = useState(() => jobForm(stored));
@@ -42,6 +47,7 @@ export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; 
   const forDisks = defined.filter(({ content }) => listOf(content).some((kind) => kind === "images" || kind === "rootdir")).map(({ storage }) => storage);
   const storages = defined
     .filter(({ storage, content }) => listOf(content).includes("backup") && rights.on(`/storage/${storage}`, "Datastore.Allocate"))
+    .sort((one, other) => Number(isOffNode(other)) - Number(isOffNode(one)))
     .map(({ storage }) => storage);
   const form = stored ? typed : { ...typed, storage: typed.storage || (storages[0] ?? "") };
   const named = (type: string): string[] => live.resources.flatMap((row) => (row.type === type ? [(type === "pool" ? row.pool : row.node) ?? ""] : []));
@@ -54,7 +60,7 @@ export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; 
       submitLabel={stored ? "Save" : "Add"}
       failureTitle="The job could not be saved"
       size="medium"
-      canSubmit={form.schedule.trim() !== "" && hasSelection && Object.keys(retentionFaults(form.retention)).length === 0}
+      canSubmit={(stored !== undefined || form.storage !== "") && form.schedule.trim() !== "" && hasSelection && Object.keys(retentionFaults(form.retention)).length === 0}
       fields={["schedule", "storage", "comment", "notes-template", "bwlimit", "restore-test", "restore-test-storage"]}
       onSubmit={async () => {
         const parameters = jobParameters(form, stored);

@@ -85,8 +85,8 @@ export function Osds({ node, mayChange }: { node: string; mayChange: boolean }):
 function CreateDialog({ node, onClose }: { node: string; onClose: () => void }): ReactElement {
   const tasks = useTasks();
   const disks = usePolled("/nodes/{node}/disks/list", { node, type: "unused", skipsmart: true });
-  const [chosen, setChosen] = useState<string>();
-  const dev = chosen ?? disks.data?.[0]?.devpath ?? "";
+  // No disk is preselected, since it is overwritten
+  const [dev, setDev] = useState("");
   return (
     <FormDialog
       title={`Create OSD on ${node}`}
@@ -104,8 +104,8 @@ function CreateDialog({ node, onClose }: { node: string; onClose: () => void }):
           <ChoiceField
             label="Disk"
             value={dev}
-            onChange={setChosen}
-            choices={(disks.data ?? []).map((disk) => [disk.devpath, `${disk.devpath} (${bytes(disk.size)})`] as const)}
+            onChange={setDev}
+            choices={[["", "Choose"], ...(disks.data ?? []).map((disk) => [disk.devpath, `${disk.devpath} (${bytes(disk.size)})`] as const)]}
             hint={disks.data?.length === 0 ? "This node has no unused disk." : undefined}
           />
         </>

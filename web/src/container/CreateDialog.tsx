@@ -30,7 +30,7 @@ export default function CreateContainerDialog({ node: initialNode, pool: initial
   const [form, setForm] = useState({ ...NEW_CONTAINER, pool: initialPool });
   const [isTried, setTried] = useState(false);
   const update = (values: Partial<NewContainer>): void => setForm((old) => ({ ...old, ...values }));
-  const { nodes, pools, pool, mayStart } = usePlacement(form.vmid, form.pool, (vmid) => setForm((old) => ({ ...old, vmid: old.vmid || vmid })));
+  const { nodes, pools, pool, mayStart, isKnown } = usePlacement(form.vmid, form.pool, (vmid) => setForm((old) => ({ ...old, vmid: old.vmid || vmid })));
   const [revision, setRevision] = useState("");
   const { volumes, problems } = useVolumes(node, "vztmpl", { revision });
   // Another node offers other templates
@@ -43,7 +43,7 @@ export default function CreateContainerDialog({ node: initialNode, pool: initial
       title="Create container"
       submitLabel="Create"
       size="large"
-      canSubmit={rights.isKnown}
+      canSubmit={isKnown}
       onSubmit={async () => {
         setTried(true);
         if (Object.keys(validate(guest)).length > 0) return "stay";

@@ -6,7 +6,7 @@ import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import type { ConfigNode } from "../api/model";
 import { linkNumbers, MAX_LINKS, ownAddresses, type LinkParameters } from "../logic/links";
-import { cidr, integer, isIPv4, isIPv6 } from "../logic/validation";
+import { cidr, integer, isIPv4, isIPv6, optional } from "../logic/validation";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { PlanDialog } from "./PlanDialog";
 
@@ -22,7 +22,7 @@ interface Props {
 }
 
 const LINK = "/cluster/config/links/{link}";
-const priorityOf = integer(0, 255);
+const priorityOf = optional(integer(0, 255));
 const PRIORITY_HINT = "0 to 255. The link with the highest priority is used as long as it works.";
 
 export function LinkDialog({ what, ...props }: Props & { what: LinkChange }): ReactElement {

@@ -77,6 +77,7 @@ function OptionDialog({ row, value, onClose }: { row: OptionRow; value: unknown;
     <FormDialog
       title={`Edit: ${row.label}`}
       submitLabel="OK"
+      edited={values}
       canSubmit={Object.keys(faults).length === 0}
       onSubmit={async () => {
         const wanted = changeOf(row, values, value);

@@ -44,7 +44,7 @@ function ExpectedDialog({ live, onClose }: { live: Live; onClose: () => void }):
   const [typed, setTyped] = useState<string>();
   const [time, setTime] = useState<(typeof TIMES)[number][0]>("10m");
   const expected = typed ?? String(quorum.data?.votes ?? "");
-  const fault = integer(1, 10_000)(expected);
+  const fault = typed === undefined ? undefined : integer(1, 10_000)(typed);
   const missing = live.members.filter((member) => !member.online).map((member) => member.name);
   return (
     <FormDialog
@@ -53,7 +53,7 @@ function ExpectedDialog({ live, onClose }: { live: Live; onClose: () => void }):
       size="medium"
       submitLabel="Change"
       isDanger={missing.length > 0}
-      canSubmit={expected.trim() !== "" && !fault}
+      canSubmit={expected !== "" && !fault}
       fields={["expected"]}
       onSubmit={async () => {
         await change("PUT", "/cluster/quorum", { expected: Number(expected), ...(time === "" ? {} : { for: time }) });

@@ -72,17 +72,20 @@ async function lockoutOf(apply: Apply): Promise<string | undefined> {
 type DialogProps = Omit<ComponentProps<typeof FormDialog>, "onSubmit" | "children"> & {
   apply: Apply;
   warning?: string;
+  /** The form's values. A warning holds only for those that were refused. */
+  values?: Values;
   /** False keeps the dialog open. */
   validate?: () => boolean;
   children?: ComponentProps<typeof FormDialog>["children"];
 };
 
-function ChangeDialog({ apply, warning: initial, validate, children, ...dialog }: DialogProps): ReactElement {
-  const [warning, setWarning] = useState(initial);
+function ChangeDialog({ apply, warning: initial, values, validate, children, ...dialog }: DialogProps): ReactElement {
+  const [refused, setRefused] = useState({ warning: initial, values });
+  const warning = refused.values === values ? refused.warning : undefined;
   const submit = async (): Promise<"stay" | undefined> => {
     if (validate?.() === false) return "stay";
     const refusal = warning === undefined ? await lockoutOf(apply) : await apply({ force: true }).then(() => undefined);
-    setWarning(refusal);
+    setRefused({ warning: refusal, values });
     return refusal === undefined ? undefined : "stay";
   };
   return (
@@ -124,6 +127,8 @@ function EditDialog({ form, isNew, config, apply, onClose }: EditProps): ReactEl
       title={`${isNew ? "Add" : "Edit"} ${form.title}`}
       submitLabel={isNew ? "Add" : "Save"}
       fields={shown.map(({ key }) => key)}
+      values={values}
+      edited={isNew ? undefined : values}
       validate={validate}
       apply={(more) => apply(valuesAfter(form, config, values), more)}
       onClose={onClose}

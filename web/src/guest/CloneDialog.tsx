@@ -17,10 +17,11 @@ interface Props {
   vmid: string;
   label: string;
   isTemplate: boolean;
+  isRunning: boolean;
   onClose: () => void;
 }
 
-export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Props): ReactElement {
+export function CloneDialog({ kind, node, vmid, label, isTemplate, isRunning, onClose }: Props): ReactElement {
   const tasks = useTasks();
   const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content: kind === "lxc" ? "rootdir" : "images" });
   const [newid, setId] = useState("");
@@ -28,17 +29,21 @@ export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Pr
   const [isLinked, setLinked] = useState(isTemplate);
   const [storage, setStorage] = useState("");
   const nameKey = kind === "lxc" ? "hostname" : "name";
-  const snapshots = usePolled(isTemplate ? null : `/nodes/{node}/${kind}/{vmid}/snapshot`, { node, vmid }).data?.filter((row) => row.name !== "current") ?? [];
+  const listed = usePolled(isTemplate ? null : `/nodes/{node}/${kind}/{vmid}/snapshot`, { node, vmid }).data;
+  const snapshots = listed?.filter((row) => row.name !== "current") ?? [];
   const [snapshot, setSnapshot] = useState("");
+  // The node's own response is newer than the tree
+  const current = listed?.find((row) => row.name === "current");
+  const needsSnapshot = kind === "lxc" && (current ? Boolean(current.running) : isRunning);
   const [wantedPool, setPool] = useState("");
-  const { pools, pool } = usePlacement(newid, wantedPool, (free) => setId((old) => old || free));
+  const { pools, pool, isKnown } = usePlacement(newid, wantedPool, (free) => setId((old) => old || free));
   const faults = { vmid: newid === "" ? undefined : checkVmid(newid), name: checkName(name) };
   return (
     <FormDialog
       title={`Clone ${label}`}
-      description={isTemplate ? undefined : kind === "lxc" ? "A running container can only be cloned from a snapshot." : "It may run while it is copied."}
+      description={isTemplate ? undefined : kind === "qemu" ? "It may run while it is copied." : needsSnapshot && "A running container is cloned from a snapshot. Take one, or shut it down first."}
       submitLabel="Clone"
-      canSubmit={newid !== "" && !faults.vmid && !faults.name}
+      canSubmit={isKnown && !(needsSnapshot && snapshot === "") && newid !== "" && !faults.vmid && !faults.name}
       onSubmit={async () => {
         const place = isLinked || storage === "" ? {} : { storage };
         const more = name.trim() === "" ? {} : { [nameKey]: name.trim() };
@@ -58,7 +63,7 @@ export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Pr
               label="State to copy"
               value={snapshot}
               onChange={setSnapshot}
-              choices={[["", "Current"], ...snapshots.map((row) => [row.name, `Snapshot ${row.name}`] as const)]}
+              choices={[["", needsSnapshot ? "Choose" : "Current"], ...snapshots.map((row) => [row.name, `Snapshot ${row.name}`] as const)]}
               fault={errors["snapname"]}
             />
           )}

@@ -2,7 +2,6 @@
 
 import { useState, type ReactElement } from "react";
 
-import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { createOptions, defaultsFor, fieldsByParameter, validate, type Faults, type NewVm } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
@@ -21,14 +20,13 @@ interface Props {
 
 export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: Props): ReactElement {
   const tasks = useTasks();
-  const rights = useRights();
   const [node, setNode] = useState(initialNode);
   // Only what was entered: the other fields follow the defaults of the chosen system
   const [entered, setEntered] = useState<Partial<NewVm>>({ pool: initialPool ?? "" });
   const [isTried, setTried] = useState(false);
   const update: Update = (values) => setEntered((old) => ({ ...old, ...values }));
   const form = { ...defaultsFor(entered.system ?? "linux"), ...entered };
-  const { nodes, pools, pool, mayStart } = usePlacement(form.vmid, form.pool, (vmid) => setEntered((old) => ({ vmid, ...old })));
+  const { nodes, pools, pool, mayStart, isKnown } = usePlacement(form.vmid, form.pool, (vmid) => setEntered((old) => ({ vmid, ...old })));
   const vm = { ...form, pool, start: form.start && mayStart };
   const fields = fieldsByParameter(vm.system);
   return (
@@ -36,7 +34,7 @@ export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: 
       title="Create VM"
       submitLabel="Create"
       size="large"
-      canSubmit={rights.isKnown}
+      canSubmit={isKnown}
       onSubmit={async () => {
         setTried(true);
         if (Object.keys(validate(vm)).length > 0) return "stay";

@@ -41,7 +41,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
       title={`Migrate ${label}`}
       description={found.data && (isRunning ? (isRestart ? "It is shut down, moved and started." : "It goes on running while it moves.") : "It is stopped, and stays so.")}
       submitLabel="Migrate"
-      canSubmit={target !== "" && hindrances.length === 0 && !lacksRestart}
+      canSubmit={target !== "" && (disks.length === 0 || (there.data ?? there.failure) !== undefined) && hindrances.length === 0 && !lacksRestart}
       onSubmit={async () => {
         const local = disks.length > 0 ? { "with-local-disks": true, ...(storage === "" ? {} : { targetstorage: storage }) } : {};
         tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/migrate", { node, vmid, target, ...(isRestart ? { restart: true } : { online: isRunning }), ...local }));

@@ -84,7 +84,7 @@ export function useGuestActions(guest: Resource | undefined): Found {
       </Boundary>
     );
   } else if (asked === "clone") {
-    dialog = <CloneDialog {...one} kind={kind} label={label} isTemplate={guest.template === 1} onClose={close} />;
+    dialog = <CloneDialog {...one} kind={kind} label={label} isTemplate={guest.template === 1} isRunning={isOn(guest.status)} onClose={close} />;
   } else if (asked === "template") {
     dialog = (
       <DeleteDialog

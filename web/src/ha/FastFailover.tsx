@@ -69,7 +69,7 @@ function FastFailoverDialog({ status, onClose }: { status: Status; onClose: () =
     return undefined;
   };
   return (
-    <FormDialog title="Configure fast failover" submitLabel="OK" failureTitle="Fast failover could not be changed" canSubmit={isValid} onSubmit={save} onClose={onClose}>
+    <FormDialog title="Configure fast failover" submitLabel="OK" failureTitle="Fast failover could not be changed" edited={[enabled, margin]} canSubmit={isValid} onSubmit={save} onClose={onClose}>
       {() => (
         <>
           <Alert isInline variant="warning" component="p" title={status.price} />

@@ -33,7 +33,7 @@ export function MoveDialog({ command, sid, from, view, onClose }: Props): ReactE
       title={`${verb} ${guestLabel(sid, view.names.get(sid))}`}
       description={command === "migrate" ? "A running VM keeps running while it moves." : "The guest is shut down, moved, and started again."}
       submitLabel={verb}
-      canSubmit={node !== ""}
+      canSubmit={node !== "" && (rules.data ?? rules.failure) !== undefined}
       fields={["node"]}
       onSubmit={async () => {
         const blocking = (await change("POST", `/cluster/ha/resources/{sid}/${command}`, { sid, node }))["blocking-resources"] ?? [];

@@ -4,8 +4,10 @@ import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
+import { useLive } from "../api/live";
 import type { HaEntry } from "../api/model";
-import { guestLabel, resourceChanges, resourceForm, type ResourceForm } from "../logic/ha";
+import { kindOf } from "../logic/guest";
+import { guestLabel, presentState, resourceChanges, resourceForm, type ResourceForm } from "../logic/ha";
 import { splitEmpty } from "../logic/parameters";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
@@ -33,9 +35,11 @@ const UNMANAGED = "not managed";
 export function ResourceDialog({ sid: given, candidates = [], entry, canRemove = false, onClose }: Props): ReactElement {
   const [sid, setSid] = useState(given ?? "");
   const [before] = useState(() => resourceForm(entry ?? {}));
-  const [form, setForm] = useState(before);
+  const [typed, setTyped] = useState<Partial<ResourceForm>>({});
+  const present = usePresentState(entry ? "" : sid);
+  const form = { ...before, ...(!entry && { state: present }), ...typed };
   const warnings = usePolled(sid ? "/cluster/ha/resources/{sid}/warnings" : null, { sid });
-  const update = (changes: Partial<ResourceForm>): void => setForm((now) => ({ ...now, ...changes }));
+  const update = (changes: Partial<ResourceForm>): void => setTyped((now) => ({ ...now, ...changes }));
   const states = [...Object.keys(STATES), ...(entry && canRemove ? [UNMANAGED] : [])];
   const save = async (): Promise<undefined> => {
     // Writing every value repairs a resource that is set aside.
@@ -51,7 +55,7 @@ export function ResourceDialog({ sid: given, candidates = [], entry, canRemove =
       title={entry ? `Edit resource ${sid}` : given ? `Add ${given} to HA` : "Add resource"}
       submitLabel={entry ? "OK" : "Add"}
       failureTitle="The resource could not be saved"
-      canSubmit={sid !== ""}
+      canSubmit={sid !== "" && form.state !== ""}
       fields={["max_restart", "max_relocate", "comment"]}
       onSubmit={save}
       onClose={onClose}
@@ -74,7 +78,7 @@ export function ResourceDialog({ sid: given, candidates = [], entry, canRemove =
             label="Requested state"
             value={form.state}
             onChange={(state) => update({ state })}
-            choices={states.map((state) => [state, state])}
+            choices={[...(form.state === "" ? [["", "Choose"] as const] : []), ...states.map((state) => [state, state] as const)]}
             hint={form.state === UNMANAGED ? "The guest stays as it is, and is removed from HA and its rules." : STATES[form.state]}
           />
           {form.state !== UNMANAGED && (
@@ -90,4 +94,11 @@ export function ResourceDialog({ sid: given, candidates = [], entry, canRemove =
       )}
     </FormDialog>
   );
+}
+
+/** Asks the guest's node: the tree may still show a guest as stopped that has just started, and HA would shut it down. */
+function usePresentState(sid: string): string {
+  const guest = useLive().resources.find(({ vmid }) => vmid !== undefined && sid.endsWith(`:${vmid}`));
+  const { data, failure } = usePolled(guest ? `/nodes/{node}/${kindOf(guest)}/{vmid}/status/current` : null, { node: guest?.node ?? "", vmid: String(guest?.vmid) }, 2);
+  return presentState(failure ? undefined : data?.status);
 }

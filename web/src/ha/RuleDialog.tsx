@@ -35,6 +35,7 @@ export function RuleDialog({ stored, view, onClose }: { stored: HaRule | undefin
       submitLabel={stored ? "OK" : "Add"}
       failureTitle="The rule could not be saved"
       size="medium"
+      edited={stored && form}
       canSubmit={form.rule.trim() !== "" && form.resources.size > 0 && (!hasNodes || form.nodes.size > 0)}
       fields={["resources", "comment", ...(stored ? [] : ["rule"]), ...(hasNodes ? ["nodes"] : [])]}
       onSubmit={save}

@@ -1,7 +1,7 @@
 /* Backup jobs and retention: their descriptions, and the way between a stored job and its form. */
 
 import { listOf, phrase, subKeys } from "./settings";
-import { integer } from "./validation";
+import { integer, optional } from "./validation";
 
 export const MODES = [
   ["snapshot", "Snapshot: the guest keeps running"],
@@ -66,7 +66,7 @@ export function writeRetention(retention: Retention): string {
 }
 
 export function retentionFaults(retention: Retention): Record<string, string> {
-  return Object.fromEntries(KEEP_RULES.flatMap(([rule]) => [integer(0, 99_999)(retention[rule] ?? "")].flatMap((fault) => (fault ? [[rule, fault]] : []))));
+  return Object.fromEntries(KEEP_RULES.flatMap(([rule]) => [optional(integer(0, 99_999))(retention[rule] ?? "")].flatMap((fault) => (fault ? [[rule, fault]] : []))));
 }
 
 export function describeRetention(stored: unknown): string {

@@ -7,6 +7,11 @@ export function changed<T extends object>(before: T, now: T): Partial<T> {
   return Object.fromEntries(keys.filter((key) => now[key] !== before[key]).map((key) => [key, now[key]])) as Partial<T>;
 }
 
+/** A text that is equal for equal values of a form, which may contain sets and maps. */
+export function fingerprintOf(values: unknown): string {
+  return JSON.stringify(values ?? null, (_, value: unknown) => (value instanceof Set || value instanceof Map ? [...value].sort() : value));
+}
+
 /** Groups as the API takes them: those that are new alone when none was left, else all that remain. */
 export function changedGroups(before: string, now: string): { groups?: string; append?: true } {
   const [former, wanted] = [groupsOf(before), groupsOf(now)];

@@ -94,6 +94,11 @@ export function resourceForm(entry: Partial<HaEntry>): ResourceForm {
   };
 }
 
+/** The requested state that leaves a guest with this status as it is; empty if the status is unknown. */
+export function presentState(status: string | undefined): string {
+  return status === "stopped" ? "stopped" : status === "running" ? "started" : "";
+}
+
 /** Only what differs from `before` is sent, so that an edit does not undo a start or stop that came in between. */
 export function resourceChanges(form: ResourceForm, before: Partial<ResourceForm>): Record<string, FormValue> {
   const changed = (Object.keys(form) as (keyof ResourceForm)[]).filter((key) => form[key] !== before[key]);

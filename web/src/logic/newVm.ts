@@ -1,6 +1,6 @@
 /* The form for a new VM: defaults per operating system, validation, and the options that are sent. */
 
-import { integer, isIPv4, isIPv6, type Check } from "./validation";
+import { integer, isIPv4, isIPv6, optional, type Check } from "./validation";
 
 export type System = "linux" | "windows" | "cloud";
 
@@ -63,11 +63,11 @@ export function validate(form: NewVm): Faults {
   const faults: Faults = {
     vmid: checkVmid(vm.vmid),
     name: checkName(vm.name),
-    cores: requiredInteger(1, 1024)(vm.cores),
-    memory: requiredInteger(16, 4_194_304)(vm.memory),
+    cores: integer(1, 1024)(vm.cores),
+    memory: integer(16, 4_194_304)(vm.memory),
     storage: vm.storage === "" && vm.system !== "linux" ? "This system needs a storage for its disks." : undefined,
-    disk: vm.storage === "" ? undefined : requiredInteger(1, 65_536)(vm.disk),
-    vlan: vm.bridge === "" ? undefined : integer(1, 4094)(vm.vlan),
+    disk: vm.storage === "" ? undefined : integer(1, 65_536)(vm.disk),
+    vlan: vm.bridge === "" ? undefined : optional(integer(1, 4094))(vm.vlan),
     ...(vm.system === "cloud" ? validateCloud(vm) : {}),
   };
   return Object.fromEntries(Object.entries(faults).filter(([, fault]) => (fault as string | undefined) !== undefined));
@@ -176,10 +176,6 @@ export function validateLogin(guest: { keys: string; address: string; gateway: s
 
 export function keyLines(text: string): string[] {
   return text.split(/[\r\n]+/).map((line) => line.trim()).filter(Boolean);
-}
-
-export function requiredInteger(least: number, most: number): Check {
-  return (text) => integer(least, most)(text === "" ? "missing" : text);
 }
 
 export function trimmed<T extends object>(form: T): T {

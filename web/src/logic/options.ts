@@ -12,10 +12,11 @@ export interface OptionField {
   label: string;
   kind: "text" | "area" | "choice" | "flag" | "network";
   choices?: readonly (readonly [value: string, label: string])[];
-  /** Preselected while the sub-key is unset, for a sub-key that the server requires. */
+  /** The default of a sub-key that the server requires. Alone, it is not stored. */
   initial?: string;
   placeholder?: string;
   help?: string;
+  /** Not called for an empty value. */
   check?: Check;
 }
 
@@ -49,29 +50,23 @@ const LIMIT = integer(0, Number.MAX_SAFE_INTEGER);
 const VMID = integer(100, 999_999_999);
 
 function degrees(most: number): Check {
-  return (text) => {
-    if (text === "") return undefined;
-    return Number.isFinite(Number(text)) && Math.abs(Number(text)) <= most ? undefined : `From -${most} to ${most}.`;
-  };
+  return (text) => (Math.abs(Number(text)) <= most ? undefined : `From -${most} to ${most}.`);
 }
 
-const share: Check = (text) => {
-  if (text === "") return undefined;
-  return Number(text) >= 0 && Number(text) <= 100 ? undefined : "A percentage from 0 to 100.";
-};
+const share: Check = (text) => (Number(text) >= 0 && Number(text) <= 100 ? undefined : "A percentage from 0 to 100.");
 
 function pattern(expression: RegExp, text: string): Check {
-  return (value) => (value === "" || expression.test(value) ? undefined : text);
+  return (value) => (expression.test(value) ? undefined : text);
 }
 
 const one = (field: Omit<OptionField, "key">): OptionField[] => [{ key: "", ...field }];
-const network = { key: "network", label: "Network", kind: "network", placeholder: "Default", check: cidr } as const;
+const network = { key: "network", label: "Network", kind: "network", check: cidr } as const;
 const SECURE = ["secure", "secure (SSH)"] as const;
 const TLS = ["tls", "tls (QEMU's TLS)"] as const;
 const INSECURE = ["insecure", "insecure (unencrypted)"] as const;
-const transport = (...choices: (readonly [string, string])[]): OptionField[] => [
+const transport = (defaultNetwork: string, ...choices: (readonly [string, string])[]): OptionField[] => [
   { key: "type", label: "Type", kind: "choice", choices, initial: "secure" },
-  network,
+  { ...network, placeholder: defaultNetwork },
 ];
 
 export const OPTION_ROWS: readonly OptionRow[] = [
@@ -130,8 +125,8 @@ export const OPTION_ROWS: readonly OptionRow[] = [
       check: pattern(/^[a-f0-9][02468ace](:[a-f0-9]{2}){0,2}(:[a-f0-9]?)?$/i, "Up to three pairs such as BC:24:11; the first is even."),
     }),
   },
-  { key: "migration", label: "Migration Settings", unset: "Default", fields: transport(SECURE, TLS, INSECURE) },
-  { key: "replication", label: "Replication Settings", unset: "Default", fields: transport(SECURE, INSECURE) },
+  { key: "migration", label: "Migration Settings", unset: "Default", fields: transport("That of the nodes' addresses", SECURE, TLS, INSECURE) },
+  { key: "replication", label: "Replication Settings", unset: "Default", fields: transport("That of migrations", SECURE, INSECURE) },
   {
     key: "ha",
     label: "HA Settings",
@@ -348,7 +343,7 @@ export function fieldValues(row: OptionRow, value: unknown): Record<string, stri
   return Object.fromEntries(row.fields.map((field) => [field.key, properties[field.key] ?? field.initial ?? ""]));
 }
 
-/** What is sent. Sub-keys that the editor does not know are kept; all empty means: delete the option. */
+/** What is sent. Sub-keys that the editor does not know are kept; all at their defaults means: delete the option. */
 export function changeOf(row: OptionRow, values: FieldValues, before: unknown): Change {
   if (row.fields.length === 1 && row.fields[0]?.key === "") {
     const text = (values[""] ?? "").trim();
@@ -358,14 +353,16 @@ export function changeOf(row: OptionRow, values: FieldValues, before: unknown): 
   const others = Object.entries(readProperties(before)).filter(([key]) => !known.has(key));
   const edited = row.fields.map((field): [string, string] => [field.key, (values[field.key] ?? "").trim()]);
   const text = printProperties(Object.fromEntries([...edited, ...others]));
-  return text === undefined ? { delete: true } : { set: text };
+  const isDefault = others.length === 0 && row.fields.every((field) => (values[field.key] ?? "").trim() === (field.initial ?? ""));
+  return text === undefined || isDefault ? { delete: true } : { set: text };
 }
 
 /** Texts per sub-key; the server's cross-field rules come on top. */
 export function checkFields(row: OptionRow, values: FieldValues): Record<string, string> {
   const faults: Record<string, string> = {};
   for (const field of row.fields) {
-    const text = field.check?.((values[field.key] ?? "").trim());
+    const value = (values[field.key] ?? "").trim();
+    const text = value === "" ? undefined : field.check?.(value);
     if (text !== undefined) faults[field.key] = text;
   }
   if (row.key === "next-id" && Object.keys(faults).length === 0) {

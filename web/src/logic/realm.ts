@@ -1,8 +1,15 @@
-/* The realm that the login form begins with. */
+/* The realm that the login form begins with, and the realm of a typed user name. */
 
 import type { Realm } from "../api/model";
 
 export const FIRST_REALM = "pam";
+
+/** A name may contain "@", as an email address does. Its end counts as the realm only if such a realm exists. */
+export function userOf(typed: string, chosen: string, realms: readonly Pick<Realm, "realm">[]): { userid: string; realm: string } {
+  const name = typed.trim();
+  const named = realms.find(({ realm }) => name.endsWith(`@${realm}`))?.realm;
+  return named === undefined ? { userid: `${name}@${chosen}`, realm: chosen } : { userid: name, realm: named };
+}
 
 /** The one that was used last, while it exists; else the default one. `present`: what the form has, which stays when
  * somebody has chosen it already. */

@@ -60,13 +60,17 @@ export const cidr: Check = (text) => {
   return /^\d+$/.test(bits) && Number(bits) <= most ? undefined : "A network such as 10.0.0.0/24.";
 };
 
+/** Refuses an empty text, which `Number` would turn into 0. */
 export function integer(least: number, most: number): Check {
   return (text) => {
-    if (text.trim() === "") return undefined;
-    const value = Number(text);
-    const good = Number.isInteger(value) && value >= least && value <= most;
+    const good = /^-?\d+$/.test(text.trim()) && Number(text) >= least && Number(text) <= most;
     return good ? undefined : `A whole number from ${least} to ${most}.`;
   };
+}
+
+/** For a field that is not sent while it is empty. */
+export function optional(check: Check): Check {
+  return (text) => (text.trim() === "" ? undefined : check(text));
 }
 
 /** A number above zero, with a decimal point if need be. */

@@ -9,7 +9,7 @@ import type { Realm } from "../api/model";
 import { visitProvider } from "../api/openid";
 import { logIn, type Challenge } from "../api/session";
 import { send } from "../api/transport";
-import { FIRST_REALM, realmAmong } from "../logic/realm";
+import { FIRST_REALM, realmAmong, userOf } from "../logic/realm";
 import { Failure } from "../shared/Failure";
 import { ChoiceField, TextField } from "../shared/fields";
 import { useSubmit } from "../shared/useSubmit";
@@ -48,7 +48,7 @@ export function LoginForm({ username, onOther }: { username?: string; onOther?: 
       localStorage.setItem(REALM_KEY, chosen);
       return visitProvider(chosen);
     }
-    const found = await logIn(name.trim(), password, realm);
+    const found = await logIn(username ?? userOf(name, realm, realms).userid, password);
     if (found) setChallenge(found);
     else localStorage.setItem(REALM_KEY, realm);
   };

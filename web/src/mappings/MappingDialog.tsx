@@ -41,6 +41,7 @@ export function MappingDialog({ kind, stored, nodes, onClose }: Props): ReactEle
       submitLabel={stored ? "OK" : "Add"}
       failureTitle="The mapping could not be saved"
       size="medium"
+      edited={stored && [description, entries, mdev, canMigrate]}
       canSubmit={id.trim() !== "" && entries.length > 0 && entries.every((entry) => isComplete(kind, entry))}
       fields={["id", "map", "description"]}
       onSubmit={async () => {

@@ -72,7 +72,7 @@ function DnsDialog({ node, stored, onClose }: DialogProps<"dns">): ReactElement 
     await change("PUT", "/nodes/{node}/dns", { node, search, ...Object.fromEntries(SERVERS.map((key) => [key, values[key]?.trim() || undefined])) });
   };
   return (
-    <FormDialog title={`DNS of ${node}`} submitLabel="Save" canSubmit={search !== ""} fields={["search", ...SERVERS]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={`DNS of ${node}`} submitLabel="Save" edited={values} canSubmit={search !== ""} fields={["search", ...SERVERS]} onSubmit={save} onClose={onClose}>
       {(errors) => (
         <>
           <TextField label="Search domain" value={values.search ?? ""} onChange={(text) => setValues({ ...values, search: text })} isRequired autoFocus fault={errors["search"]} />
@@ -92,7 +92,7 @@ function ZoneDialog({ node, stored, onClose }: DialogProps<"time">): ReactElemen
     await change("PUT", "/nodes/{node}/time", { node, timezone: zone.trim() });
   };
   return (
-    <FormDialog title={`Time zone of ${node}`} submitLabel="Save" canSubmit={zone.trim() !== ""} fields={["timezone"]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={`Time zone of ${node}`} submitLabel="Save" edited={zone} canSubmit={zone.trim() !== ""} fields={["timezone"]} onSubmit={save} onClose={onClose}>
       {(errors) => <TextField label="Time zone" value={zone} onChange={setZone} suggestions={zones} autoFocus hint="Running programs use it after a restart." fault={errors["timezone"]} />}
     </FormDialog>
   );
@@ -106,7 +106,7 @@ function HostsDialog({ node, stored, onClose }: DialogProps<"hosts">): ReactElem
   };
   const hint = `The name ${node} must keep resolving to the node's own address.`;
   return (
-    <FormDialog title={`Hosts of ${node}`} size="medium" submitLabel="Save" fields={["data"]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={`Hosts of ${node}`} size="medium" submitLabel="Save" edited={file} fields={["data"]} onSubmit={save} onClose={onClose}>
       {(errors) => <AreaField label="/etc/hosts" value={file.data} onChange={(data) => setFile({ ...file, data })} rows={12} autoFocus hint={hint} fault={errors["data"]} />}
     </FormDialog>
   );

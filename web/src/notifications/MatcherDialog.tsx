@@ -37,6 +37,7 @@ export function MatcherDialog({ stored, targets, onClose }: Props): ReactElement
       submitLabel={stored ? "OK" : "Add"}
       failureTitle="The matcher could not be saved"
       size="medium"
+      edited={stored && form}
       canSubmit={form.name.trim() !== ""}
       fields={["name", "comment", "target", ...RULE_KEYS]}
       onSubmit={async () => {

@@ -49,6 +49,7 @@ export function TargetDialog({ initialType, stored, onClose }: Props): ReactElem
       submitLabel={isNew ? "Add" : "OK"}
       failureTitle="The target could not be saved"
       size="medium"
+      edited={stored && form}
       canSubmit={required.every((key) => form[key].trim() !== "")}
       fields={FIELDS}
       onSubmit={save}

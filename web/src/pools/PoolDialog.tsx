@@ -18,6 +18,7 @@ export function PoolDialog({ pool, onClose }: { pool?: Pool | undefined; onClose
     <FormDialog
       title={pool ? `Edit pool ${pool.poolid}` : "Create pool"}
       submitLabel={pool ? "Save" : "Create"}
+      edited={pool && comment}
       canSubmit={name.trim() !== ""}
       onSubmit={async () => {
         const values = { poolid: name.trim(), comment: comment.trim() };

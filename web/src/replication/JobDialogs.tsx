@@ -52,6 +52,7 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
       description={job ? `It copies guest ${job.guest} to ${job.target}.` : "The first run copies all local disks, later ones only the changes. Guest snapshots are copied on ZFS and btrfs only."}
       submitLabel={job ? "Save" : "Add"}
       size="medium"
+      edited={job && form}
       canSubmit={(job !== undefined || (guest !== undefined && target !== "")) && !rateFault(form.rate) && !lossFault(form.maxLoss) && !lossFault(form.keepLost)}
       onSubmit={send}
       onClose={onClose}

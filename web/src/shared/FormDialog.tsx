@@ -1,10 +1,12 @@
 /* A dialog with a form: Enter sends, Escape asks nothing that was not changed, failures stay in view. */
 
 import { Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
-import { useEffect, useId, useRef, type ReactElement, type ReactNode } from "react";
+import { useEffect, useId, useReducer, useRef, useState, type ReactElement, type ReactNode } from "react";
 
 import { hasExpired } from "../api/session";
+import { fingerprintOf } from "../logic/changed";
 import { Failure } from "./Failure";
+import { AwaitedFields } from "./useAwaited";
 import { useFocusBack } from "./useFocusBack";
 import { useSubmit } from "./useSubmit";
 
@@ -18,6 +20,8 @@ interface Props {
   onSubmit: () => Promise<"stay" | undefined>;
   onClose: () => void;
   canSubmit?: boolean;
+  /** The form's values, if it edits something stored. While they are as they were at first, submitting sends nothing. */
+  edited?: unknown;
   isDanger?: boolean;
   size?: "small" | "medium" | "large";
   /** Parameters whose texts the fields show themselves, from `fieldFaults`. */
@@ -35,13 +39,17 @@ export function FormDialog(props: Props): ReactElement {
     // The field may lie outside of what one sees of a long form
     if (submit.failure) form.current?.querySelector<HTMLElement>('[aria-invalid="true"]')?.focus();
   }, [submit.failure]);
-  const can = (props.canSubmit ?? true) && !submit.busy;
+  const [awaited, countAwaited] = useReducer((count: number, step: number) => count + step, 0);
+  const [initial] = useState(() => fingerprintOf(props.edited));
+  const can = (props.canSubmit ?? true) && awaited === 0 && !submit.busy;
   const close = (): void => {
     // Escape reaches all dialogs, also this one below the login that a session's end asks for
     if (!submit.busy && !hasExpired()) props.onClose();
   };
   const send = async (): Promise<void> => {
     if (!can) return;
+    // After a failure, a part of an earlier attempt may be stored
+    if (props.edited !== undefined && fingerprintOf(props.edited) === initial && !submit.failure) return props.onClose();
     let next: "stay" | undefined;
     const done = await submit.run(async () => {
       next = await props.onSubmit();
@@ -74,7 +82,7 @@ export function FormDialog(props: Props): ReactElement {
           }}
         >
           <Failure failure={submit.failure} title={props.failureTitle ?? `${props.submitLabel} failed`} shown={props.fields ?? []} />
-          {props.children(submit.failure?.fields ?? {})}
+          <AwaitedFields value={countAwaited}>{props.children(submit.failure?.fields ?? {})}</AwaitedFields>
         </Form>
       </ModalBody>
       <ModalFooter>

@@ -30,6 +30,7 @@ export function StorageDialog({ stored, nodes, onClose }: { stored: StorageValue
       submitLabel={stored ? "OK" : "Add"}
       failureTitle="The storage could not be saved"
       size="medium"
+      edited={stored && values}
       canSubmit={name.trim() !== "" && (stored !== undefined || type.fields.every((field) => !field.isRequired || values[field.key]?.trim()))}
       fields={["storage", ...type.fields.filter((field) => field.kind !== "switch").map((field) => field.key)]}
       onSubmit={save}

@@ -385,7 +385,11 @@ def test_passwords(world: AccessWorld) -> None:
     values = {"userid": "bob@pve", "password": "a new secret"}
     assert _refused(world, change, user="bob@pve", **values)[2].keys() == {"confirmation-password"}
     wrong = _refused(world, change, user="bob@pve", **values, confirmation_password="nonsense")
-    assert wrong[:2] == (401, "authentication failure")
+    assert wrong == (
+        401,
+        "authentication failure",
+        {"confirmation-password": "the password was not accepted"},
+    )
     # A ticket is no password: whoever stole one must not be able to lock the user out.
     ticket = world.directory.keys.login_ticket("bob@pve")
     assert _refused(world, change, user="bob@pve", **values, confirmation_password=ticket)[0] in (400, 401)

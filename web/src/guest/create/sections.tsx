@@ -11,6 +11,7 @@ import { formatRoute } from "../../logic/route";
 import { AreaField, ChoiceField, TextField } from "../../shared/fields";
 import { SizeField } from "../../shared/forms/layout";
 import { BridgeField, StorageField, useVolumes } from "../../shared/forms/pickers";
+import { useAwaited } from "../../shared/useAwaited";
 
 export type Update = (values: Partial<NewVm>) => void;
 
@@ -47,6 +48,7 @@ export function SystemFields({ node, vm, faults, update, onLeave }: Props): Reac
   // Another node or system offers other images
   const image = volids.includes(vm.image) ? vm.image : "";
   const drivers = !choseDrivers ? findDriverCd(volids) : volids.includes(vm.drivers) ? vm.drivers : "";
+  useAwaited(vm.system === "windows" && !choseDrivers && images === undefined && problems.length === 0);
   const report = useLatest(update);
   useEffect(() => {
     if (image !== vm.image || drivers !== vm.drivers) report.current({ image, drivers });

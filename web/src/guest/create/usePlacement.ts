@@ -15,6 +15,8 @@ interface Placement {
   /** The wanted pool, if it is on offer. */
   pool: string;
   mayStart: boolean;
+  /** False until the pools and the user's privileges are read. */
+  isKnown: boolean;
 }
 
 /** Calls `onFreeId` once, unless no VMID can be suggested. It is reserved for two minutes. */
@@ -28,11 +30,12 @@ export function usePlacement(vmid: string, wantedPool: string, onFreeId: (vmid: 
     );
   }, [report]);
   const path = `/vms/${vmid.trim() || "new"}`;
-  const allowed = usePools();
+  const known = usePools();
+  const allowed = known ?? [];
   const pools = allowed.length === 0 || rights.on(path, "VM.Allocate") ? ["", ...allowed] : allowed;
   const pool = pools.includes(wantedPool) ? wantedPool : (pools[0] ?? "");
   const mayStart = rights.on(path, "VM.PowerMgmt") || (pool !== "" && rights.on(`/pool/${pool}`, "VM.PowerMgmt"));
-  return { nodes: useOnlineNodes(), pools, pool, mayStart };
+  return { nodes: useOnlineNodes(), pools, pool, mayStart, isKnown: known !== undefined };
 }
 
 export function useOnlineNodes(): string[] {

@@ -62,7 +62,7 @@ function NotesDialog({ kind, node, vmid, config, onClose }: Props & { onClose: (
     config.reload();
   };
   return (
-    <FormDialog title={`Notes of ${nounOf(kind)} ${vmid}`} submitLabel="Save" size="medium" onSubmit={() => renewing(config, save)} onClose={onClose} fields={["description"]}>
+    <FormDialog title={`Notes of ${nounOf(kind)} ${vmid}`} submitLabel="Save" edited={text} size="medium" onSubmit={() => renewing(config, save)} onClose={onClose} fields={["description"]}>
       {(errors) => <AreaField label="Notes" value={text} onChange={setText} rows={12} hint="Markdown, without HTML and images." autoFocus fault={errors["description"]} />}
     </FormDialog>
   );

@@ -1,7 +1,7 @@
 /* The form for a new container: defaults, validation, and the options that are sent. */
 
-import { checkName, checkVmid, keyLines, requiredInteger, trimmed, validateLogin } from "../newVm";
-import { integer } from "../validation";
+import { checkName, checkVmid, keyLines, trimmed, validateLogin } from "../newVm";
+import { integer, optional } from "../validation";
 
 export const NEW_CONTAINER = {
   vmid: "",
@@ -51,11 +51,11 @@ export function validate(form: NewContainer): Faults {
     vmid: checkVmid(guest.vmid),
     name: checkName(guest.name),
     template: guest.template === "" ? "Choose the template to unpack." : undefined,
-    cores: integer(1, 8192)(guest.cores),
-    memory: requiredInteger(16, 4_194_304)(guest.memory),
+    cores: optional(integer(1, 8192))(guest.cores),
+    memory: integer(16, 4_194_304)(guest.memory),
     storage: guest.storage === "" ? "A container needs a storage with the content type rootdir." : undefined,
-    disk: requiredInteger(1, 65_536)(guest.disk),
-    vlan: hasNetwork ? integer(1, 4094)(guest.vlan) : undefined,
+    disk: integer(1, 65_536)(guest.disk),
+    vlan: hasNetwork ? optional(integer(1, 4094))(guest.vlan) : undefined,
     password: guest.password !== "" && guest.password.length < MIN_PASSWORD ? `At least ${MIN_PASSWORD} characters.` : undefined,
     ...validateLogin(hasNetwork ? guest : { ...guest, address: "" }),
   };

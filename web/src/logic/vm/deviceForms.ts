@@ -134,9 +134,10 @@ function newVolume(values: Values, size = "1"): string {
   return `${values["Storage"] ?? ""}:${size}${hasFormats(values) ? `,format=${values["Format"] ?? ""}` : ""}`;
 }
 
-/** The bus of the VM's first disk: the guest has a driver for it. */
+/** The best bus on which the VM has a disk: the guest has a driver for it. */
 function usualBus(config: Config): string {
-  return prefixOf(deviceKeys(config).find((key) => deviceKind(key, config[key] ?? "") === "disk") ?? "scsi");
+  const used = deviceKeys(config).filter((key) => deviceKind(key, config[key] ?? "") === "disk").map(prefixOf);
+  return BUSES.find(([bus]) => used.includes(bus))?.[0] ?? "scsi";
 }
 
 function busField(initial: string, isCdrom = false): Field {

@@ -9,6 +9,7 @@ import type { ResultOf } from "../../api/operations";
 import { useRights } from "../../api/rights";
 import { bytes } from "../../logic/format";
 import { ChoiceField } from "../fields";
+import { useAwaited } from "../useAwaited";
 
 export type Storage = ResultOf<"GET", "/nodes/{node}/storage">[number];
 export type Volume = ResultOf<"GET", "/nodes/{node}/storage/{storage}/content">[number];
@@ -42,7 +43,7 @@ export function StorageField({ node, content = "images", avoid, onChange, ...fie
   const rank = (row: Storage): number => (row.active ? 0 : 4) + (row.storage === avoid ? 2 : 0) + (row.total && row.avail < NEARLY_FULL ? 1 : 0);
   const storages = rights.isKnown ? data?.filter(usable).sort((one, other) => rank(one) - rank(other)) : undefined;
   const select = (name: string): void => onChange(name, storages?.find((row) => row.storage === name));
-  useFallback(storages && !storages.some((row) => row.storage === field.value) ? (storages[0]?.storage ?? "") : field.value, field.value, select);
+  useFallback(storages && (storages.some((row) => row.storage === field.value) ? field.value : (storages[0]?.storage ?? "")), field.value, select);
   const choices = (storages ?? []).map((row): Choice => [row.storage, row.avail ? `${row.storage} (${bytes(row.avail)} free)` : row.storage]);
   return (
     <ChoiceField
@@ -120,9 +121,9 @@ export function BridgeField({ node, preselect = false, none = "None (NAT, outgoi
   const rights = useRights();
   const { data, failure } = usePolled("/nodes/{node}/network", { node, type: "any_bridge" });
   const [choseNat, setChoseNat] = useState(false);
-  const bridges = rights.isKnown ? data?.filter((row) => rights.on(`/sdn/zones/localnetwork/${row.iface}`, "SDN.Use")) : undefined;
-  const isSettled = !preselect || choseNat || !bridges || bridges.some((row) => row.iface === field.value);
-  useFallback(isSettled ? field.value : (bridges[0]?.iface ?? ""), field.value, onChange);
+  const bridges = rights.isKnown ? data?.filter((row) => rights.within(`/sdn/zones/localnetwork/${row.iface}`, "SDN.Use")) : undefined;
+  const isSettled = !preselect || choseNat || bridges?.some((row) => row.iface === field.value);
+  useFallback(isSettled ? field.value : bridges && (bridges[0]?.iface ?? ""), field.value, onChange);
   return (
     <ChoiceField
       {...field}
@@ -132,7 +133,7 @@ export function BridgeField({ node, preselect = false, none = "None (NAT, outgoi
       }}
       choices={[
         ...(bridges ?? []).map((row): Choice => [row.iface, row.comments?.trim() ? `${row.iface} (${row.comments.trim()})` : row.iface]),
-        ["", none],
+        ["", isSettled || bridges ? none : "Loading …"],
       ]}
       hint={bridges?.length === 0 ? `${node} has no bridge that you may use.` : field.hint}
       fault={field.fault ?? (failure && `The bridges of ${node} could not be read: ${failure.message}`)}
@@ -140,10 +141,12 @@ export function BridgeField({ node, preselect = false, none = "None (NAT, outgoi
   );
 }
 
-/** Report `wanted` to the form while it differs from the form's `value`. */
-function useFallback(wanted: string, value: string, onChange: (value: string) => void): void {
+/** Report `wanted` to the form while it differs from the form's `value`. The dialog waits for that, and while
+ * `wanted` is unknown. */
+function useFallback(wanted: string | undefined, value: string, onChange: (value: string) => void): void {
   const report = useLatest(onChange);
+  useAwaited(wanted !== value);
   useEffect(() => {
-    if (wanted !== value) report.current(wanted);
+    if (wanted !== undefined && wanted !== value) report.current(wanted);
   }, [wanted, value, report]);
 }

@@ -134,4 +134,4 @@ def confirm_password(ctx: Context, password: str | None, parameter: str = "confi
             ctx.settings, directory_of(ctx.settings), ctx.user, password, ctx.client_ip, allow_ticket=False
         )
     except AuthenticationError as err:
-        raise ApiError(401, "authentication failure") from err
+        raise ApiError(401, "authentication failure", {parameter: "the password was not accepted"}) from err
