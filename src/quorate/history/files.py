@@ -25,6 +25,7 @@ from quorate.corosync.config_check import refusal
 from quorate.firewall import files as firewall_files
 from quorate.guests.core.local import guests_on_storage
 from quorate.history.edits import Edit
+from quorate.history.entry_checks import refused_entries
 from quorate.history.grants import access_given
 from quorate.history.merging import merge
 from quorate.history.outcome import Outcome, changed_again, outcome
@@ -59,6 +60,8 @@ def apply_to_file(host: Host, edit: Edit, *, dry_run: bool, partly: bool = False
             content = _without_deleted_subjects(current, content)
         result = Edit(edit.path, current, content)
         faults = [*_new_faults(edit, result), *_removed_in_use(host, result)]
+        if not partly:  # the commands have checked those entries, for guests that may be created next
+            faults += refused_entries(host, result)
         if faults or (conflicts and not partly):
             return outcome(edit, [*changed_again(conflicts), *faults])
         if not dry_run and content != current:

@@ -33,39 +33,46 @@ def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object
     """Add a job. Also raises StorageError if the target cannot use one of the guest's storages."""
     vmid = int(job_id.partition("-")[0])
     with editing(host) as file:
-        guest = host.cfs.guests_fresh().get(vmid)
-        if guest is None:
-            raise ReplicationError(f"Guest '{vmid}' does not exist.")
-        if target not in {*host.cfs.members().nodes, host.node}:
-            raise ReplicationError(f"Target '{target}' does not exist.")
-        _check_source(values.get("source"), vmid, guest.node)
-        if target == guest.node:
-            raise ReplicationError("Source and target must not be identical")
-        selection = replicated_volumes(host, vmid)
-        if not (volumes := selection.volumes):
-            raise ReplicationError("No replicatable volumes found")
-        proxmox = proxmox_nodes(host.cfs) & {guest.node, target}
-        if proxmox and not suits_proxmox(Storages(host), selection, guest.node):
-            raise ReplicationError(
-                f"node '{min(proxmox)}' runs Proxmox VE, which replicates only volumes on ZFS: move the"
-                " guest's volumes there, or choose another node"
-            )
-        if guest.node == host.node and selection.method == "snapshot":
-            with suppress(StorageError):  # the first run reports a storage that is down
-                check_sendable(host, volumes)
-        if has_section(file, job_id):
-            raise ReplicationError(f"replication job '{job_id}' already exists")
-        others = plan.after_move((job for job in load_jobs(file.to_text()) if job.guest == vmid), guest.node)
-        if any(job.target == target for job in others):
-            raise ReplicationError(
-                f"replication job for guest '{vmid}' to target 'local/{target}' already exists"
-            )
-        for volume in volumes:
-            Storages(host).storage(volume.partition(":")[0], target)
+        owner = check_new_job(host, file, job_id, target)
+        _check_source(values.get("source"), vmid, owner)
         forget_replica(host.cfs, vmid, target)
-        if not others:  # a job that was deleted with --force leaves its marks
-            clear_marks(host.cfs, vmid)
-        set_job(file, job_id, {**values, "target": target, "source": guest.node})
+        if not any(job.guest == vmid for job in load_jobs(file.to_text())):
+            clear_marks(host.cfs, vmid)  # a job that was deleted with --force leaves its marks
+        set_job(file, job_id, {**values, "target": target, "source": owner})
+
+
+def check_new_job(host: Host, file: SectionFile, job_id: str, target: str) -> str:
+    """Raise as `create_job` does unless the job can be added to ``file``. Return its guest's node."""
+    vmid = int(job_id.partition("-")[0])
+    guest = host.cfs.guests_fresh().get(vmid)
+    if guest is None:
+        raise ReplicationError(f"Guest '{vmid}' does not exist.")
+    if target not in {*host.cfs.members().nodes, host.node}:
+        raise ReplicationError(f"Target '{target}' does not exist.")
+    if target == guest.node:
+        raise ReplicationError("Source and target must not be identical")
+    selection = replicated_volumes(host, vmid)
+    if not (volumes := selection.volumes):
+        raise ReplicationError("No replicatable volumes found")
+    proxmox = proxmox_nodes(host.cfs) & {guest.node, target}
+    if proxmox and not suits_proxmox(Storages(host), selection, guest.node):
+        raise ReplicationError(
+            f"node '{min(proxmox)}' runs Proxmox VE, which replicates only volumes on ZFS: move the"
+            " guest's volumes there, or choose another node"
+        )
+    if guest.node == host.node and selection.method == "snapshot":
+        with suppress(StorageError):  # the first run reports a storage that is down
+            check_sendable(host, volumes)
+    if has_section(file, job_id):
+        raise ReplicationError(f"replication job '{job_id}' already exists")
+    others = plan.after_move((job for job in load_jobs(file.to_text()) if job.guest == vmid), guest.node)
+    if any(job.target == target for job in others):
+        raise ReplicationError(
+            f"replication job for guest '{vmid}' to target 'local/{target}' already exists"
+        )
+    for volume in volumes:
+        Storages(host).storage(volume.partition(":")[0], target)
+    return guest.node
 
 
 def update_job(
