@@ -31,7 +31,10 @@ class Node:
 
     @property
     def receiver(self):
-        return Receiver(self, self, self.world.log.append, self, self.keep)
+        return Receiver(self, self, self.world.log.append, self, self.keep, has_foreign=self.has_foreign)
+
+    def has_foreign(self, volume):
+        return "admin" in self.volumes[volume].snapshots
 
     def keep(self, volume, now):
         self.world.step()

@@ -397,3 +397,23 @@ def test_another_tools_snapshot_of_later_writes_is_copied_before_a_run(is_torn, 
     receiver = Receiver(node, node, world.log.append, node, node.keep, lambda volume, _: volume == "v1")
     receiver.prepare("100-0", world.disks, world.disks, last_sync=last_sync, now=world.tick())
     assert node.kept == [moment] * copies
+
+
+@both_storages
+def test_replica_of_a_removed_disk_stays_while_it_has_an_admins_snapshot(linear):
+    removed_disk(world := World(linear=linear))
+    (target := world.nodes["b"]).create_snapshot("v2", "admin")
+    world.run()
+    assert "admin" in target.volumes["v2"].snapshots
+    target.delete_snapshot("v2", "admin")
+    world.run()
+    assert "v2" not in target.volumes
+
+
+@both_storages
+def test_replica_with_an_admins_snapshot_is_not_replaced(linear):
+    reused_name(world := World(linear=linear))
+    world.nodes["b"].create_snapshot("v2", "admin")
+    with pytest.raises(ReplicationError, match="has snapshots of another tool"):
+        world.run()
+    assert "admin" in world.nodes["b"].volumes["v2"].snapshots

@@ -28,6 +28,7 @@ from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.core.volumes.foreign_snapshots import refuse_foreign_snapshots
 from quorate.guests.lxc import create
 from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.config import options
@@ -40,6 +41,7 @@ from quorate.guests.lxc.config.compared_config import (
 from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.lxc.disks import volumes
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 
 MAX_OPTIONS: Final = 2000
 """Limit for a stored config; twice as many as there are keys for mount points, NICs and devices."""
@@ -122,7 +124,7 @@ def restore_container(
             forget_replicas(host, vmid)
             until_written.enter_context(replacing_firewall(host.cfs, vmid, rules))
     if not request.ignore_errors:
-        _free_replaced(config, freed)
+        _free_replaced(config, freed, [*replaced])
     elif request.overwrite and not request.isolate:
         host.out.line("kept the old volumes as unused ones, since files may have been skipped")
     warn_if_not_replicable(host, vmid)
@@ -213,8 +215,11 @@ def _volumes_at(values: Mapping[str, str], keys: Collection[str]) -> set[str]:
     return volids
 
 
-def _free_replaced(config: ConfigStore, volids: set[str]) -> None:
-    """Free the old volumes whose content the archive has replaced. All others stay as ``unusedN``."""
+def _free_replaced(config: ConfigStore, volids: set[str], snapshots: Collection[str]) -> None:
+    """Free the old volumes whose content the archive has replaced. All others stay as ``unusedN``.
+
+    ``snapshots``: the names of the replaced container's.
+    """
     if not volids:
         return
     with config.opened() as file:
@@ -224,8 +229,9 @@ def _free_replaced(config: ConfigStore, volids: set[str]) -> None:
                 config.host.out.line(f"kept the old volume '{values[key]}' as {key}")
                 continue
             try:
+                refuse_foreign_snapshots(config.host, values[key], snapshots)
                 volumes.free_volume(config.host, values[key])
-            except GuestError as err:
+            except (GuestError, StorageError) as err:
                 config.host.out.warning(f"the old volume stays as {key}: {err}")
                 continue
             del values[key]

@@ -18,6 +18,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.volumes.deletion import delete_volume
+from quorate.guests.core.volumes.foreign_snapshots import refuse_foreign_snapshots
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.config.configuration import check_lock, owner_of, read_config, taken, write_config
 from quorate.guests.qemu.config.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
@@ -118,6 +119,8 @@ class Replacement:
 
     def _free(self, volid: str) -> bool:
         try:
+            if self._old is not None and image_id(volid) in self._old_volumes:
+                refuse_foreign_snapshots(self._host, volid, [*self._old])
             delete_volume(self._host, volid)
         except StorageError as err:
             self._host.out.warning(f"unable to remove '{volid}', so it stays as an unused disk: {err}")

@@ -16,6 +16,8 @@ from quorate.config.guest import LOOSE_VOLUMES
 from quorate.config.maintenance.fields import dump_object, from_values, parse_object
 
 FORMER: Final = "former"
+OUTDATED: Final = "outdated"
+"""A migration has copied the volume, and kept it for its snapshots."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,10 +26,15 @@ class LooseVolume:
     node: str = ""
     """Empty on a shared storage."""
     guest: str = ""
-    """Its guest's identity, or `FORMER`. Empty if no guest had the VMID when it was recorded."""
+    """Its guest's identity, `FORMER` or `OUTDATED`. Empty if no guest had the VMID when it was recorded."""
     user: str = ""
     """Who allocated it."""
     extra: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def origin(self) -> str:
+        """What a volume is that the present guest does not own."""
+        return "an outdated copy that a migration has kept" if self.guest == OUTDATED else "a former guest's"
 
     def is_at(self, node: str) -> bool:
         return self.node in ("", node)

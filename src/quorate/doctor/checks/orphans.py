@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.cfs.client import Guest
+from quorate.cfs.guest_records.loose_volumes import OUTDATED
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
 from quorate.doctor.advice import Destructive
@@ -82,15 +83,17 @@ def _trouble(
         return Trouble(
             Kind.VOLUME_UNUSED, evidence, (f"pvesm list {volid.partition(':')[0]}  # on both nodes",), subject
         )
-    is_older = guest is not None and older_finder(host)(volid) is not None
-    if guest and not is_older and (is_shared or guest.node == host.node):
+    older = older_finder(host)(volid) if guest else None
+    if guest and not older and (is_shared or guest.node == host.node):
         prompt = "" if guest.node == host.node else f"{guest.node}# "
         command = f"{prompt}{'qm' if guest.kind == 'qemu' else 'pct'} rescan --vmid {owner}"
         return Trouble(
             Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,), subject
         )
     where = f"is on node '{guest.node}'" if guest else "does not exist"
-    if is_older:  # a rescan would give it to that guest's users
+    if older and older.guest == OUTDATED:
+        where = "has migrated without this volume's snapshots, and uses a copy"
+    elif older:  # a rescan would give it to that guest's users
         where = "was created after it, and only has the same ID"
     free = Destructive(
         f"pvesm free {shlex.quote(volid)}",

@@ -8,15 +8,10 @@ from dataclasses import field, replace
 
 from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.sizing import MIB
+from quorate.guests.core.volumes.foreign_snapshots import stored_snapshots
 from quorate.guests.migration.disks import Disk, Plan, check, target_of
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.routes import (
-    Route,
-    find_route,
-    identity_blockers,
-    stored_snapshots,
-    warn_of_lost_snapshots,
-)
+from quorate.guests.migration.routes import Route, find_route, identity_blockers
 from quorate.guests.migration.sockets import KeptMonitor, failing
 from quorate.guests.migration.vm.preconditions import Situation
 from quorate.guests.qemu.config.drives import DISKS, DRIVES, Drive
@@ -75,8 +70,6 @@ def plan_volumes(
             plan = _with_mirror(plan, disk)  # QEMU has locked the image, so no other process can convert it
         if disk in plan.copied:
             volumes.routes[disk.file] = route
-        if disk in plan.mirrored or not route.with_snapshots:
-            warn_of_lost_snapshots(host, disk.file, snapshots)
     refused += identity_blockers(storages, (disk.file for disk in situation.disks if disk.shared))
     check(refused)
     volumes.needs_drivers += _shared_without_files(storages, situation.disks, target)

@@ -84,6 +84,8 @@ class Outgoing(Record):
     """By section and key: the values that those names replaced. Version 0.2 recorded none."""
     local: list[str] = field(default_factory=list)
     """Volumes that are freed here once the guest is gone."""
+    with_snapshots: list[str] = field(default_factory=list)
+    """The volumes of ``local`` whose snapshots are copied too."""
     may_have_moved: bool = False
     original_text: str | None = None
     """Of a container, or in a cold migration: the config before it got the names of the target's volumes."""

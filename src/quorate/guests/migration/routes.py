@@ -6,8 +6,7 @@ from collections.abc import Iterable
 
 from quorate.base.dataclass import dataclass
 from quorate.guests.migration.protocol import MigrationError
-from quorate.node.host import Host
-from quorate.storage.driver import REPLICATION_PREFIX, Feature, Transfer
+from quorate.storage.driver import Feature, Transfer
 from quorate.storage.names import StorageError, VolumeName, parse_any_name, parse_volume_id, stem_of
 from quorate.storage.storages import Storages
 from quorate.storage.transfer.streams import formats_of
@@ -70,20 +69,6 @@ def identity_blockers(storages: Storages, shared: Iterable[str]) -> list[str]:
         except StorageError as err:
             blockers.append(f"can't migrate volume '{volid}': {err}")
     return blockers
-
-
-def stored_snapshots(storages: Storages, volume: str) -> list[str]:
-    """List a volume's snapshots, also those that the guest's config does not know. Raises StorageError."""
-    return storages.snapshots(volume) if Feature.SNAPSHOT in storages.features(volume) else []
-
-
-def warn_of_lost_snapshots(host: Host, volume: str, snapshots: list[str]) -> None:
-    """Warn that snapshots made with the storage's own tools are not part of a copy."""
-    if snapshots := [name for name in snapshots if not name.startswith(REPLICATION_PREFIX)]:
-        host.out.warning(
-            f"'{volume}' has snapshots that are not the VM's ({', '.join(snapshots)}). They are not copied,"
-            " and are deleted with that volume: stop this task to keep them"
-        )
 
 
 def _counterpart(storages: Storages, volume: str, storage: str, form: str, node: str) -> str:

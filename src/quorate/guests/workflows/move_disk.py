@@ -24,8 +24,8 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.pool_limits.admission import admit_copy
 from quorate.guests.core.replicas.volume_changes import release_volume_name, warn_if_not_replicable
 from quorate.guests.core.volumes.deletion import delete_volume
+from quorate.guests.core.volumes.foreign_snapshots import foreign_snapshots, refuse_foreign_snapshots
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.qemu.agent.guest_agent import trims_copied_disks
 from quorate.guests.qemu.config.changes import SECTION
 from quorate.guests.qemu.config.configuration import read_config, write_config
@@ -114,9 +114,8 @@ def move_disk(
             storages = Storages(host)
             form = form or storages.disk_format(storage, drive.format)
             size, was_executing = _size_to_copy(host, vmid, file, disk, form), is_executing(host, vmid)
-            if delete:
-                warn_of_lost_snapshots(host, drive.file, stored_snapshots(storages, drive.file))
-            admit_copy(vmid, drive.file, deletes_source=delete or drive.is_cloud_init)
+            frees_space = drive.is_cloud_init or (delete and not foreign_snapshots(host, drive.file))
+            admit_copy(vmid, drive.file, deletes_source=frees_space)
             stem = f"vm-{vmid}-cloudinit" if drive.is_cloud_init else None
             new = storages.allocate(storage, vmid, size, format=form, stem=stem, thin=True)
         host.out.line(f"create full clone of drive {disk} ({drive.file})")
@@ -182,6 +181,7 @@ def _delete_old(host: Host, vmid: int, old: str) -> None:
     try:
         if used := [key for key in keys if key not in UNUSED]:
             raise StorageError(f"'{used[0]}' uses it too")
+        refuse_foreign_snapshots(host, old)
         release_volume_name(host, old)
         delete_volume(host, old)
     except StorageError as err:

@@ -35,7 +35,7 @@ def unreferenced_volumes(
                 continue
             if (older := find_older(volid)) and older.guest:
                 host.out.line(
-                    f"skipping '{volid}', which is a former guest's. To give it to guest {vmid},"
+                    f"skipping '{volid}', which is {older.origin}. To give it to guest {vmid},"
                     " set it as an 'unusedN' option"
                 )
             elif not (references := all_references(host, volid)):

@@ -14,6 +14,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import user_of_disk
 from quorate.guests.core.pool_limits.admission import admit_copy
 from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.core.volumes.foreign_snapshots import foreign_snapshots, refuse_foreign_snapshots
 from quorate.guests.core.volumes.handover import Handover, Slot
 from quorate.guests.lxc.config.idmap import id_map
 from quorate.guests.lxc.config.options import ROOTFS, UNUSED, MountPoint, free_unused
@@ -30,7 +31,7 @@ from quorate.guests.lxc.disks.volumes import (
 )
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
-from quorate.storage.names import guest_of, parse_volume_id
+from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.storages import Storages
 
 
@@ -49,7 +50,9 @@ def move_to_storage(
             raise GuestError(f"'{point.volume}' belongs to another guest: move it without 'delete'")
         check_storage(host, storage)
         free_unused(file.current.values)
-        admit_copy(slot.vmid, point.volume, deletes_source=delete)
+        admit_copy(
+            slot.vmid, point.volume, deletes_source=delete and not foreign_snapshots(host, point.volume)
+        )
         speed = copy_speed(host, "move", point.volume, storage, limit=limit)
         host.out.line(f"moving {key} ({point.volume}) to storage '{storage}'")
         copy = copy_volume(host, slot.vmid, point, storage=storage, new_vmid=slot.vmid, speed=speed)
@@ -64,8 +67,9 @@ def move_to_storage(
             config.write(file)
             if delete:
                 try:
+                    refuse_foreign_snapshots(host, point.volume)
                     free_volume(host, point.volume)
-                except GuestError as err:
+                except (GuestError, StorageError) as err:
                     host.out.warning(f"the old volume stays as '{unused}': {err}")
                 else:
                     del conf[unused]

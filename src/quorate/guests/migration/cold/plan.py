@@ -14,11 +14,12 @@ from quorate.config.guest import LOST_SNAPSHOT, GuestFile
 from quorate.config.lines import decode
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.core.volumes.foreign_snapshots import stored_snapshots
 from quorate.guests.migration import disks
 from quorate.guests.migration.cold.guest import ColdGuest, LocalVolume
 from quorate.guests.migration.cold.replicas import misread_jobs, plan_replica
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.routes import Route, find_route
 from quorate.guests.migration.vm.replica_plan import ReplicaPlan
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
@@ -118,8 +119,6 @@ def _copy(host: Host, volume: LocalVolume, options: MigrationOptions, *, to_prox
         raise MigrationError(
             f"Proxmox VE imports only volumes from ZFS to '{storage}': choose another storage"
         )
-    if not route.with_snapshots:
-        warn_of_lost_snapshots(host, volid, snapshots)
     limit = Limit(options.bwlimit, options.free)
     return Copy(
         volid=volid,

@@ -8,13 +8,14 @@ from contextlib import suppress
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
+from quorate.guests.core.volumes.foreign_snapshots import stored_snapshots
 from quorate.guests.migration.cold.guest import ColdGuest
 from quorate.guests.migration.cold.plan import Copy
 from quorate.guests.migration.cold.replicas import hand_over
 from quorate.guests.migration.cold.target import SNAPSHOT, ColdTarget
+from quorate.guests.migration.old_volumes import disposable_volumes
 from quorate.guests.migration.outgoing import OutgoingMigration, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place
-from quorate.guests.migration.routes import stored_snapshots
 from quorate.guests.migration.sockets import failing
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -103,7 +104,8 @@ class ColdSource(SourceNode):
         self._guest.leave()
         if place is Place.TARGET:
             hand_over(self._journey)
-        for volid in self._record.local:
+        record = self._record
+        for volid in disposable_volumes(self._host, record) if place is Place.TARGET else record.local:
             try:
                 if place is not Place.TARGET:
                     raise StorageError(f"{self._name} was moved or removed otherwise meanwhile")

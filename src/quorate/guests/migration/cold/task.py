@@ -74,6 +74,7 @@ def run(
         address=address,
         running=running,
         local=[copy.volid for copy in copies],
+        with_snapshots=[copy.volid for copy in copies if copy.route.with_snapshots],
         original_text=file.to_text(),
         receipt=secrets.token_hex(8),
         to_proxmox=to_proxmox,

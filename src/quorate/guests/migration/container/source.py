@@ -24,6 +24,7 @@ from quorate.guests.lxc.run.unit import ShutdownTimeoutError
 from quorate.guests.migration import shutdown_policy
 from quorate.guests.migration.container.plan import Method, rename_volumes
 from quorate.guests.migration.container.transfers import VolumeTransfer, ask, delete_temporary_snapshots
+from quorate.guests.migration.old_volumes import disposable_volumes
 from quorate.guests.migration.outgoing import OutgoingMigration, RemoteTarget, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place, UnreachableError
 from quorate.guests.migration.sockets import failing
@@ -136,7 +137,7 @@ class ContainerSource(SourceNode):
         peer = Peer(node=record.target, address=record.address)
         become_replica(self._host, self._vmid, record.replicated)
         after_migration(self._host, self._vmid, peer, synced=bool(record.replicated), renamed=record.renamed)
-        free_volumes(self._host, record.local)
+        free_volumes(self._host, disposable_volumes(self._host, record))
 
     def forget(self) -> None:
         self._journey.record.remove(self._host.settings)

@@ -25,7 +25,7 @@ from quorate.guests.migration.container.transfers import VolumeTransfer
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError, migrate
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.routes import identity_blockers, stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.routes import identity_blockers
 from quorate.guests.migration.same_storage import require_same_storage
 from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.target_check import check_start_on
@@ -104,6 +104,7 @@ def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> t
         address=address,
         running=running,
         local=local,
+        with_snapshots=[move.volume.volid for move in plan.moves if move.route and move.route.with_snapshots],
         replicated=replicated,
     )
     journey, limit, transfers = OutgoingMigration(host, record, say), Limit(options.bwlimit, options.free), []
@@ -139,8 +140,6 @@ def _storage_blockers(host: Host, plan: Plan) -> list[str]:
             storages.check_unused(volid)
             if move.method is Method.FILES:
                 require_tool("rsync", "its files cannot be copied")
-            if move.route is None or not move.route.with_snapshots:
-                warn_of_lost_snapshots(host, volid, stored_snapshots(storages, volid))
         except StorageError as err:
             problems.append(f"can't migrate volume '{volid}': {err}")
     return problems + identity_blockers(storages, plan.shared)

@@ -11,6 +11,7 @@ from quorate.base.errors import ClusterError
 from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
+from quorate.guests.migration.old_volumes import disposable_volumes
 from quorate.guests.migration.outgoing import (
     DECISION_SECONDS as DECISION_SECONDS,
     STORAGE_SECONDS,
@@ -248,7 +249,7 @@ class Here(SourceNode):
                 )
             return
         settle_replication(self._host, self._journey.record, has_moved=True, has_crashed=has_crashed)
-        for volume in self._journey.record.local:
+        for volume in disposable_volumes(self._host, self._journey.record):
             try:
                 delete_volume(self._host, volume)
             except StorageError as err:

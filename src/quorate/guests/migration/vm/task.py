@@ -243,6 +243,7 @@ def _prepare(
         running=running,
         was_paused=was_paused,
         local=[disk.file for disk in plan.local],
+        with_snapshots=[volid for volid, route in volumes.routes.items() if route.with_snapshots],
     )
     way = Way(
         type=kind,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import takewhile
 
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.reader import ConfigReader
@@ -14,7 +15,7 @@ from quorate.node.host import Host
 from quorate.storage.backends.zfs.streams import FORMAT as ZFS_FORMAT
 from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
-from quorate.storage.own_snapshots import ForeignSnapshotError, OwnSnapshots
+from quorate.storage.own_snapshots import KEPT_PREFIX, ForeignSnapshotError, OwnSnapshots
 from quorate.storage.storages import Storages
 from quorate.storage.traits import traits_of
 
@@ -87,6 +88,13 @@ class LocalVolumes:
             return [
                 each.name for each in driver.identify_snapshots(name) if each in own or each.name in named
             ]
+
+    def has_foreign_snapshots(self, volume: str) -> bool:
+        """Return whether a snapshot of another tool is only on this volume, and not in a kept copy."""
+        names, own = reversed([*self.snapshots(volume)]), self.own_snapshots(volume)
+        is_linear = self.is_linear(volume)
+        uncopied = takewhile(lambda name: not (is_linear and name.startswith(KEPT_PREFIX)), names)
+        return any(name not in own for name in uncopied)
 
     @contextmanager
     def receiving(self, volume: str, *, is_new: bool) -> Iterator[None]:

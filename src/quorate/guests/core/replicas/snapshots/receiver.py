@@ -83,6 +83,7 @@ class Receiver:
     ``keep`` gets a volume whose data exists only here and the time, durably copies it, and returns the
     copy's name. Without it such data is kept in a snapshot, which a linear storage loses in the run.
     ``is_blocked``: whether another tool's snapshot keeps a volume from being reverted to a snapshot.
+    ``has_foreign``: whether a volume has another tool's snapshots, which its deletion would destroy.
     """
 
     def __init__(
@@ -93,8 +94,9 @@ class Receiver:
         ledger: Ledger | None = None,
         keep: Callable[[str, int], str] | None = None,
         is_blocked: Callable[[str, str], bool] = lambda *_: False,
+        has_foreign: Callable[[str], bool] = lambda _: False,
     ) -> None:
-        self._keep, self._is_blocked = keep, is_blocked
+        self._keep, self._is_blocked, self._has_foreign = keep, is_blocked, has_foreign
         self._volumes, self._markers, self._log = volumes, markers, log
         self._ledger = ledger or _MemoryLedger()
 
@@ -173,6 +175,11 @@ class Receiver:
         if (self._ledger.recorded() or {}).get(volume) != self._ledger.place(volume):
             raise ReplicationError(
                 f"volume '{volume}' is not recorded as a replica, so it is not replaced: rename it, or"
+                f" delete it on the target with 'pvesm free {volume}'"
+            )
+        if volume not in marker.incomplete and self._has_foreign(volume):
+            raise ReplicationError(
+                f"the replica '{volume}' has to be replaced, but has snapshots of another tool: rename it, or"
                 f" delete it on the target with 'pvesm free {volume}'"
             )
         self._markers.write(replace(marker, incomplete=(*marker.incomplete, volume)))
@@ -270,6 +277,9 @@ class Receiver:
             self._log(
                 f"{job}: keeping '{volume}', which has data that was never replicated: see 'pvesm free'"
             )
+            return False
+        if wanted and self._has_foreign(volume):  # removing the job is a request to delete its replicas
+            self._log(f"{job}: keeping '{volume}', which has snapshots of another tool: see 'pvesm free'")
             return False
         return True
 

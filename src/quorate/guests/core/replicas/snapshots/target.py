@@ -148,6 +148,7 @@ def _receiving(host: Host, vmid: int, *, is_import: bool = False) -> Iterator[Re
             LedgerFile(host, vmid),
             partial(_keep, host),
             volumes.is_blocked,
+            volumes.has_foreign_snapshots,
         )
 
 
