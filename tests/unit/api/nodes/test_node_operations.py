@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -93,10 +95,28 @@ def test_power(api: Api, monkeypatch: pytest.MonkeyPatch, command: str, action: 
     started: list[list[str]] = []
     monkeypatch.setattr("subprocess.Popen", lambda argv, **options: started.append(argv))
     assert api("POST", "/nodes/n1/status", command=command) is None
-    assert started == [["/bin/sh", "-c", f"sleep 2; exec systemctl {action}"]]
+    assert started == [["/bin/sh", "-c", f"sleep 2; exec systemctl {action} --check-inhibitors=no"]]
     with pytest.raises(ApiError) as refused:
         api("POST", "/nodes/n1/status", command="explode")
     assert list(refused.value.errors or ()) == ["command"]
+
+
+@pytest.mark.parametrize("command", ["reboot", "shutdown"])
+def test_power_is_refused_while_a_program_inhibits_it(api, monkeypatch, command):
+    inhibitors = {"data": [[["shutdown", "APT", "APT is installing packages", "block", 0, 42]]]}
+    calls = []
+
+    def popen(argv, **options):
+        calls.append(argv)
+        return real_popen(["echo", json.dumps(inhibitors)], **options)
+
+    real_popen = subprocess.Popen
+    monkeypatch.setattr("subprocess.Popen", popen)
+    api.settings.at("/run/systemd/inhibit").mkdir(parents=True)
+    api.settings.at("/run/systemd/inhibit/1").touch()
+    with pytest.raises(ApiError, match=r"APT \(PID 42\) inhibits the shutdown"):
+        api("POST", "/nodes/n1/status", command=command)
+    assert not any("systemctl" in " ".join(argv) for argv in calls)
 
 
 # -- network --------------------------------------------------------------------------------------------

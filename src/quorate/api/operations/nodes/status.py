@@ -8,6 +8,7 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.root import version_info
+from quorate.base.errors import QuorateError
 from quorate.base.process.commands import CommandError, run_command, start_detached
 from quorate.base.settings import Settings
 from quorate.node.machine import Machine
@@ -45,14 +46,23 @@ def _status(ctx: Context, node: str) -> dict[str, object]:
 
 
 def _power(ctx: Context, node: str, command: str, keep_quorum: bool = False) -> None:
-    """Shut the node down after a short delay, from a detached process."""
+    """Shut the node down shortly, from a detached process, unless dpkg or an inhibitor is active."""
     from quorate.cluster.expected import loss_of_quorum
     from quorate.node.host import Host
+    from quorate.upgrade.reboot_guard import reboot_blockers
 
-    if keep_quorum and (loss := loss_of_quorum(Host(settings=ctx.settings, node=ctx.node), f"a {command}")):
+    host = Host(settings=ctx.settings, node=ctx.node)
+    if keep_quorum and (loss := loss_of_quorum(host, f"a {command}")):
         raise ApiError(500, loss)
+    try:
+        blockers = reboot_blockers(host)
+    except (QuorateError, OSError) as err:
+        raise ApiError(500, f"unable to {command} this node: {err}") from err
+    if blockers:
+        raise ApiError(500, f"unable to {command} this node: {'; '.join(blockers)}. Try again afterwards")
     action = "reboot" if command == "reboot" else "poweroff"
-    argv = ["/bin/sh", "-c", f"sleep {POWER_SECONDS}; exec systemctl {action}"]
+    # From systemd 257 on, an inhibitor that is taken after the check would cancel the action unnoticed.
+    argv = ["/bin/sh", "-c", f"sleep {POWER_SECONDS}; exec systemctl {action} --check-inhibitors=no"]
     try:
         start_detached(argv)
     except CommandError as err:
