@@ -258,7 +258,7 @@ def _new_jobs(world, seen):
 
 
 def _request(seen, state):
-    """The VMs ignore a shutdown request, for which HA would wait a minute."""
+    """The VMs ignore a shutdown request, for which HA would keep waiting."""
     stop = "qm stop $id; " * bool(
         seen.is_vm
         and seen.process

@@ -23,7 +23,7 @@ from quorate.guests.lxc.config.options import MountPoint
 from quorate.guests.lxc.disks import mounts, tree_copy, volumes
 from quorate.guests.lxc.jail.sandbox import Sandbox
 from quorate.guests.lxc.run import control
-from quorate.guests.migration import agent, arrival, outgoing, shutdown_policy
+from quorate.guests.migration import agent, arrival, outgoing
 from quorate.guests.migration.container import source, target
 from quorate.guests.migration.container.agent import ContainerAgent
 from quorate.guests.migration.container.plan import Method, Move, Volume
@@ -97,8 +97,6 @@ class World:
     may_be_off: bool = False
     """Its node lost power while it ran, which is up to ``onboot`` or HA. Or it cannot start on a target that
     has crashed during the first attempt, and so cannot rule out that it has run there."""
-    is_spared: bool = False
-    """A drain moves it."""
     is_aborted: bool = False
     tunnels: list[Tunnel] = field(default_factory=list)
     deciding: list[Process] = field(default_factory=list)
@@ -240,11 +238,11 @@ class Process:
     def is_running(self, _vmid: int) -> bool:
         return self.machine.runs
 
-    def shutdown(self, _vmid: int, force: bool, **_options: object) -> None:
+    def shutdown(self, _vmid: int, force: bool = False, **_options: object) -> None:
         """Once init has the signal, the container stops whatever happens to this process."""
         self.step("shut down")
-        if force and self.world.is_spared:
-            raise WrongError("a drain may kill the container")
+        if force:
+            raise WrongError("a migration may kill the container")
         if self.machine.runs:
             self.machine.stops_at = self.machine.stops_at or self.world.now + SHUTDOWN_MOMENTS
         while self.machine.runs:
@@ -431,7 +429,6 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         control: {"shutdown_locked": Process.shutdown, "start_locked": Process.start_locked},
         mounts: {"unmount_all": Process.unmount_all, "require_unmounted": nothing},
         outgoing: {"Tunnel": Tunnel},
-        shutdown_policy: {"is_spared": lambda process, _: process.world.is_spared},
         source: both
         | {"after_migration": nothing, "become_replica": nothing, "output_log": Namespace(discard=nothing)},
         target: both

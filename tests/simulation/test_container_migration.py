@@ -71,12 +71,6 @@ def test_one_fault_at_every_moment_needs_no_administrator(fault: str) -> None:
     assert outcomes_of(fault, running=False) <= {"stopped on source", "stopped on target"}
 
 
-def test_interrupted_migration_of_a_drain_never_forces_the_shutdown() -> None:
-    outcome(undisturbed := World(is_spared=True))
-    for moment in range(1, undisturbed.now + 1):
-        outcome(World(faults={moment: "abort"}, is_spared=True))
-
-
 def test_several_faults() -> None:
     outcomes = {outcome(random_world(seed)) for seed in range(SEEDS)}
     assert len(outcomes) == 6, "runs, off and stopped, on either node"

@@ -15,10 +15,9 @@ from quorate.cfs.peers import spares_containers
 from quorate.cluster.remote import Remote, keep_alive
 from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resource_id
 from quorate.config.availability.ha_commands import command_lines
-from quorate.config.availability.ha_state import MOVING, ManagerStatus
+from quorate.config.availability.ha_state import MOVING, NOT_KILLED, ManagerStatus
 from quorate.guests.core.local import local_guests, managed_guests
 from quorate.guests.core.startup import MAX_SECONDS, LocalGuest, graceful_stop_limit
-from quorate.guests.migration.shutdown_policy import NOT_KILLED
 from quorate.guests.workflows.cluster_actions import Action, act_on_guest, run_action
 from quorate.ha.requests import maintenance_line, move_line
 from quorate.ha.store import HaStore
@@ -126,7 +125,7 @@ class Mover:
     def shut_down(self, vmids: Collection[int]) -> None:
         """Shut guests of this node down in their order. One that ignores the request keeps running.
 
-        HA would kill it, so call `ignore_in_ha` first.
+        Call `ignore_in_ha` first: in maintenance, HA would try to move it meanwhile.
         """
         self._power(
             Action.SHUTDOWN, vmids, lambda guest: {"timeout": graceful_stop_limit(guest, SHUTDOWN_SECONDS)}

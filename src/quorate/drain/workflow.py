@@ -13,6 +13,7 @@ from quorate.base.waiting import wait_until
 from quorate.cfs.guest_locks import guests_locked_by
 from quorate.cfs.maintenance import read_drain, write_drain
 from quorate.cfs.peers import spares_containers
+from quorate.config.availability.ha_state import NOT_KILLED
 from quorate.config.maintenance.drain import Drain, Phase
 from quorate.config.maintenance.upgrade import DEFAULT_MINUTES
 from quorate.drain.facts import ClusterFacts, running_guests
@@ -21,7 +22,6 @@ from quorate.drain.planner import MIGRATES_LIVE, Move, Resident
 from quorate.drain.way_home import plan_way_home
 from quorate.guests.core.local import managed_guests
 from quorate.guests.core.replicas.marks import Mark, mark_change
-from quorate.guests.migration.shutdown_policy import NOT_KILLED
 from quorate.guests.workflows.registry import load_guest
 from quorate.ha.requests import maintenance_line
 from quorate.ha.store import HaStore
@@ -294,7 +294,7 @@ def _shut_down(host: Host, mover: Mover, record: Drain, vmids: set[int]) -> None
 
 
 def _release_from_ha(host: Host, mover: Mover, record: Drain, vmids: Collection[int]) -> None:
-    """HA's own stop kills a guest after the timeout, and HA restarts one that is shut down directly."""
+    """HA would move a guest during its shutdown, and an older node's HA would kill it after the timeout."""
     if managed := managed_guests(host.cfs, started=True).intersection(vmids):
         record.ignored = sorted({*record.ignored, *managed})
         write_drain(host.cfs, host.node, record)
@@ -303,7 +303,7 @@ def _release_from_ha(host: Host, mover: Mover, record: Drain, vmids: Collection[
 
 
 def _return_to_ha(host: Host, mover: Mover, record: Drain, vmids: Collection[int]) -> None:
-    """Only a guest that is down gets the state ``stopped``: HA would kill any other."""
+    """Only a guest that is down gets the state ``stopped``: HA would stop protecting any other."""
     if ignored := {*record.ignored}.intersection(vmids):
         down = ignored & {*record.stopped} & _local_guests(host) - running_guests(host)
         for vmid in down:

@@ -63,6 +63,8 @@ def resource_settled(
     text = _describe(sid, service)
     if service.state == "error" and resource.state != "disabled":
         return Progress("failed", text)
+    if resource.state != "started" and _is_slow_to_stop(seen, service) and service.cmd != ("stop", "0"):
+        return Progress("failed", text)
     if resource.state == "started" and not stop:
         settled = service.state == "started" and service.running
     else:
@@ -142,7 +144,13 @@ def _is_working(seen: Observation, service: Service) -> bool:
         or agent.state not in ("active", "maintenance")
     ):
         return False
-    return service.state in (*_MOVING, "request_stop") and service.uid not in agent.results
+    has_job = service.state in (*_MOVING, "request_stop") and service.uid not in agent.results
+    return has_job and not _is_slow_to_stop(seen, service)
+
+
+def _is_slow_to_stop(seen: Observation, service: Service) -> bool:
+    agent = seen.agents.get(service.node)
+    return service.state == "request_stop" and agent is not None and service.uid in agent.waiting
 
 
 def _describe(sid: str, service: Service) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -39,6 +40,15 @@ def task_status(path: Path) -> str:
     if match is None:
         return "unexpected status"
     return match["ok"] or match["warnings"] or match["error"] or "unknown error"
+
+
+def task_warnings(path: Path) -> list[str]:
+    """Return the text of each warning in a task's log."""
+    return warnings_in(line.t for line in read_log(path, limit=0)[1])
+
+
+def warnings_in(lines: Iterable[str]) -> list[str]:
+    return [line.removeprefix("WARN: ") for line in lines if line.startswith("WARN: ")]
 
 
 def status_kind(status: str) -> StatusKind:

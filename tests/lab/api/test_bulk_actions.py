@@ -19,7 +19,7 @@ print(urllib.request.urlopen(request, context=ssl._create_unverified_context()).
 
 
 def test_token_starts_suspends_migrates_and_stops_guests_of_two_nodes(new_cluster, allow_warnings):
-    allow_warnings(r"end task UPID:\S*:(suspendall|qmshutdown):")
+    allow_warnings(r"end task UPID:\S*:(suspendall|qmshutdown|bulk-shutdown|stopall):")
     n1, n2 = new_cluster(nodes=2, token=None).nodes
 
     def sh(node, script):
@@ -58,5 +58,13 @@ def test_token_starts_suspends_migrates_and_stops_guests_of_two_nodes(new_cluste
     assert log(moved).endswith("TASK OK")
     assert log(api("POST", "/cluster/bulk-action/guest/suspend", vms=[101])).endswith("TASK OK")
     assert api("GET", "/nodes/n1/qemu/101/status/current")["qmpstatus"] == "paused"
-    assert log(api("POST", "/cluster/bulk-action/guest/shutdown", vms=both, timeout=1)).endswith("TASK OK")
+    shutdown = ("POST", "/cluster/bulk-action/guest/shutdown")
+    assert "TASK ERROR: shutdown failed for" in log(api(*shutdown, vms=both, timeout=1))
+    assert sh(n1, "qm list").count("stopped") == 0
+    text = log(api(*shutdown, vms=[100], timeout=1, **{"force-stop": True}))
+    assert "WARN: VM 100: VM still running" in text
+    assert "TASK WARNINGS" in text
+    text = log(api("POST", "/nodes/n1/stopall", vms="101", timeout=0, **{"force-stop": True}))
+    assert "WARN: VM 101: the timeout is 0" in text
+    assert "TASK WARNINGS" in text
     assert sh(n1, "qm list").count("stopped") == 2

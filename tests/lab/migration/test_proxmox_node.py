@@ -331,7 +331,10 @@ def test_ha_relocates_a_vm_and_a_container(lab):
     assert "only a job on ZFS" in sh(n1, "ha-manager relocate vm:100 n2 --wait", fails=True)
     wait_started(n1)
     assert sh(n1, "pvesr delete 100-0 --force 1 &>/dev/null; cat /run/qemu-server/100.pid") == pid
-    sh(n1, "ha-manager relocate vm:100 n2 --wait; ha-manager relocate ct:200 n2 --wait")
+    sh(n1, "qm set 100 --startup down=120; ha-manager relocate vm:100 n2")
+    asked = "grep -rqs 'shutting down guest 100' /var/log/pve/tasks"
+    sh(n1, f"until {asked}; do sleep 1; done; sleep 2; kill {pid}")  # the VM ignores its power button
+    sh(n1, "ha-manager relocate ct:200 n2 --wait")
     wait_started(n2)
     assert n2.read_file("/run/stand-in.log").count("pvesm import") == 4
     assert (sh(n1, IMAGES), sh(n2, f"{SUMS}; /usr/bin/qm status 100")) == ("", f"{sums}status: running\n")

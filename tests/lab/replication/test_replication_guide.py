@@ -102,5 +102,5 @@ def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, recor
         vm.volumes = lambda _: [volume]
         check_disks(vm.read_disks(n1), acknowledged=step)
         if kernel == "uml":
-            sh(n2, "ha-manager set vm:100 --state stopped")
+            sh(n2, "qm stop 100")
             check_large_thin_volume_with_discards(n2, n1)

@@ -28,6 +28,7 @@ class FileGuest:
         self.process, self.owner = root / "process", root / "owner"
         self.owner.write_text("n1")
         self.work = None
+        self.stop_is_intended = False
         self.config = SimpleNamespace(read=lambda: GuestFile(""))
 
     def is_running(self):
@@ -47,6 +48,7 @@ def guest(tmp_path, monkeypatch):
     monkeypatch.setattr(jobs, "_owner", lambda host, job: guest.owner.read_text() or None)
     monkeypatch.setattr(jobs, "reason_to_wait", lambda *_: None)
     monkeypatch.setattr(jobs, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(jobs.actions, "is_stop_intended", lambda *_: guest.stop_is_intended, raising=False)
     for name in ("start_task", "stop_task", "shutdown_task", "migrate_task"):
         monkeypatch.setattr(jobs.actions, name, guest.task)
     return guest
@@ -91,7 +93,6 @@ def test_start_stop_and_move(guest, workers):
     ("state", "is_running", "message"),
     [
         ("started", False, "the guest stopped right after its start"),
-        ("request_stop", True, "the guest is still running"),
         ("relocate", True, "the guest is still on this node"),
     ],
 )
@@ -133,11 +134,52 @@ def test_start_waits_for_storage_unless_a_hook_script_may_bring_it(guest, worker
     assert run(workers, "started") == (ExitCode.SUCCESS, None)
 
 
-@pytest.mark.parametrize(("startup", "timeout"), [("down=900", 900), ("down=5", None), ("soon", None)])
-def test_move_of_a_container_waits_for_a_long_down_time(guest, tmp_path, monkeypatch, startup, timeout):
+@pytest.mark.parametrize(
+    ("uid", "ordered", "startup", "timeout", "force"),
+    [
+        ("uid", None, "", 180, False),
+        ("uid", 20, "", 20, False),
+        ("uid", None, "down=900", 900, False),
+        ("uid", None, "down=0", 180, False),
+        (None, None, "", 180, True),
+    ],
+)
+def test_only_the_shutdown_of_the_node_kills_a_guest(
+    guest, tmp_path, monkeypatch, uid, ordered, startup, timeout, force
+):
+    guest.process.touch()
     guest.config.read = lambda: GuestFile(f"startup: {startup}\n")
-    monkeypatch.setattr(jobs.actions, "migrate_task", lambda *_, options=None, **__: fail(repr(options)))
-    job = Job(sid="ct:100", uid="uid", state="relocate", target="n2")
-    assert (
-        f"timeout={timeout}" in jobs.run_job(Host(settings=Settings(root=tmp_path), node="n1"), job).message
-    )
+    monkeypatch.setattr(jobs.actions, "shutdown_task", lambda *_, **options: fail(repr(options)))
+    job = Job(sid="vm:100", uid=uid, state="request_stop", timeout=ordered)
+    result = jobs.run_job(Host(settings=Settings(root=tmp_path), node="n1"), job)
+    assert f"'timeout': {timeout}, 'force': {force}" in result.message
+
+
+def test_stop_waits_for_a_slow_guest_and_marks_its_replicas_once_it_is_down(guest, workers, monkeypatch):
+    marked = guest.process.with_name("marked")
+    monkeypatch.setattr(jobs, "mark_change", lambda *_: marked.touch())
+    guest.process.touch()
+    guest.work = lambda: fail("got timeout")
+    code, message = run(workers, "request_stop")
+    assert code == ExitCode.TRY_AGAIN
+    assert "got timeout" in message
+    assert "qm stop 100" in message
+    guest.work = guest.process.unlink
+    assert run(workers, "request_stop", waited=10)[0] == ExitCode.TRY_AGAIN
+    assert guest.is_running()
+    assert not marked.exists()
+    guest.process.unlink()
+    assert run(workers, "request_stop", waited=20) == (ExitCode.SUCCESS, None)
+    assert marked.exists()
+
+
+def test_kill_without_effect_is_a_failure(guest, workers):
+    guest.process.touch()
+    guest.work = lambda: None
+    assert run(workers, "request_stop", timeout=0) == (ExitCode.FAILED, "the guest is still running")
+
+
+def test_guest_that_a_shutdown_task_has_just_stopped_is_not_started(guest, workers):
+    guest.work, guest.stop_is_intended = guest.process.touch, True
+    assert run(workers, "started") == (ExitCode.TRY_AGAIN, None)
+    assert guest.is_stopped()

@@ -1,4 +1,4 @@
-"""HA beside members that run Proxmox VE or quorate 0.4."""
+"""HA beside members that run Proxmox VE or an older quorate."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -79,10 +79,13 @@ def test_protect_shares_a_planned_rule_with_partners_and_finds_conflicts():
 
 class WithOlderNode(Harness):
     older = "node2"
+    protocol = 2
 
     def view(self, node):
         view = super().view(node)
-        agents = {n: replace(a, protocol=1) if n == self.older else a for n, a in view.agents.items()}
+        agents = {
+            n: replace(a, protocol=self.protocol) if n == self.older else a for n, a in view.agents.items()
+        }
         return replace(view, agents=agents)
 
 

@@ -1,11 +1,13 @@
-"""How long a drain waits for a guest's shutdown, on each of its three paths."""
+"""How long a drain or move waits for a guest's shutdown, and that it does not kill the guest."""
 
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from quorate.drain import mover
 from quorate.guests.core.startup import LocalGuest, Startup
+from quorate.guests.lxc.run import control
+from quorate.guests.lxc.run.unit import ShutdownTimeoutError
 from quorate.guests.migration import shutdown_policy
 
 pytestmark = pytest.mark.parametrize(("down", "timeout"), [(None, 180), (0, 180), (7, 7)])
@@ -33,6 +35,19 @@ def test_timeout_of_a_container_on_an_older_node(monkeypatch, guest, timeout):
 
 
 def test_timeout_of_a_migrating_container(monkeypatch, guest, timeout):
-    monkeypatch.setattr(shutdown_policy, "read_drains", lambda *_: {})
-    monkeypatch.setattr(shutdown_policy, "is_spared", lambda *_: True)
     assert shutdown_policy.prepare_shutdown(Mock(), guest.vmid, Mock(timeout=None), 180) == timeout
+
+
+@pytest.mark.parametrize("operation", ["shut_down", "reboot"])
+def test_move_and_reboot_do_not_kill_a_slow_container(monkeypatch, guest, timeout, operation):
+    def stop(*_, force, **__):
+        assert not force
+        raise ShutdownTimeoutError("container did not stop")
+
+    monkeypatch.setattr(control, "ConfigStore", MagicMock())
+    monkeypatch.setattr(control, "is_running", lambda *_: True)
+    monkeypatch.setattr(control, "_stop", stop)
+    monkeypatch.setattr(shutdown_policy.late_stop, "watch", watch := Mock())
+    with pytest.raises(ShutdownTimeoutError, match="started again"):
+        getattr(shutdown_policy, operation)(Mock(), guest.vmid, timeout)
+    watch.assert_called_once()

@@ -15,10 +15,11 @@ from quorate.base.dataclass import dataclass
 MAX_FILE_SIZE: Final = 1024 * 1024
 """pmxcfs refuses larger files."""
 
-PROTOCOL: Final = 2
-"""The value of `AgentStatus.protocol` that our LRM publishes. Up to 0.4 it was 1.
+PROTOCOL: Final = 3
+"""The value of `AgentStatus.protocol` that our LRM publishes. It was 1 up to 0.4, and 2 in 0.5.
 
 With 2, a node knows negative node affinity and ``auto-rebalance``, and publishes ``failed_moves``.
+With 3, its moves kill no guest.
 """
 
 ServiceState = Literal[
@@ -33,6 +34,8 @@ MOVING: Final = frozenset({"migrate", "relocate", "request_start_balance"})
 """The service states that have a ``target``."""
 FENCED: Final = "it was fenced at"
 """Begins the entry in ``node_reasons`` of a fenced node, which is kept until the node returns."""
+NOT_KILLED: Final = "a drain does not kill it"
+"""In the error of a move whose container did not shut down in time. 0.5 looks for these words too."""
 STILL_RUNNING: Final = "checking that it still runs"
 """Begins the reason of a service after a failed live migration, until its LRM has confirmed the guest."""
 

@@ -138,8 +138,8 @@ class Guest(Protocol):
     def stop(self, *, timeout: int | None, skiplock: bool, owner: str | None) -> None:
         """Stop the guest at once. ``owner``: the node that has its config, if that is another one."""
 
-    def ensure_stopped(self, *, timeout: int | None) -> None:
-        """Shut the guest down regardless of locks and other tasks, and stop it after ``timeout`` seconds."""
+    def ensure_stopped(self, *, timeout: int | None, force: bool) -> None:
+        """Shut the guest down regardless of locks. ``force``: and of other tasks, and then stop it."""
 
     def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
         """Return the reasons why a migration would be refused."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.config.availability import ha
@@ -87,10 +88,29 @@ class ManagedGuest:
         with _as_guest_error():
             self._store.set_state(self.sid, "started")
 
-    def request_stop(self, timeout: int) -> None:
-        """``timeout``: seconds for the shutdown; 0 stops the guest at once."""
+    def request_kill(self) -> None:
         self.host.out.line(f"Requesting HA stop for {self.label}")
-        self._send(f"stop {self.sid} {timeout}")
+        self._send(f"stop {self.sid} 0")
+
+    def keep_stopped(self) -> None:
+        """Set the requested state ``stopped``, and wait for the master: it could miss that before a start."""
+        cfs = self.host.cfs
+
+        def is_noticed() -> bool:
+            service = _read_status(cfs).service_status.get(self.sid)
+            return service is None or service.state != "started"
+
+        self.host.out.line(f"Requesting HA stop for {self.label}")
+        with _as_guest_error():
+            if self.state != "disabled":
+                self._store.set_state(self.sid, "stopped")
+            wait_until(is_noticed, OUTCOME_SECONDS, POLL_SECONDS, self.host.clock)
+
+    def is_stopping(self) -> bool:
+        """Return whether HA is to stop the guest already. Older masters then ignore `request_kill`."""
+        with _as_guest_error():
+            service = _read_status(self.host.cfs).service_status.get(self.sid)
+        return self.state != "started" or (service is not None and service.state == "request_stop")
 
     def request_migration(self, target: str) -> None:
         self.host.out.line(f"Requesting HA migration for {self.label} to node {target}")

@@ -15,6 +15,8 @@ UNORDERED: Final = (1 << 63) - 1
 """Guests without an order sort after all others."""
 MACHINE_UP: Final = 3
 """Default seconds between the start of a VM and that of the next guest."""
+PLANNED_SHUTDOWN_SECONDS: Final = 180
+"""How long HA waits for the shutdown of a guest without a ``down`` time."""
 MAX_DEFAULT_WORKERS: Final = 8
 MAX_SECONDS: Final = 24 * 3600
 """Longest delay that is taken from a guest's configuration."""
@@ -119,6 +121,14 @@ def stop_limit(guest: LocalGuest, timeout: int) -> int:
 def graceful_stop_limit(guest: LocalGuest, timeout: int) -> int:
     """Return `stop_limit` for a shutdown that never kills. ``down=0`` could only fail, so it is ignored."""
     return stop_limit(guest, timeout) or timeout
+
+
+def planned_shutdown_limit(startup: str) -> int:
+    """Return HA's `graceful_stop_limit` for a guest with this ``startup`` option."""
+    try:
+        return min(parse_startup(startup).down or PLANNED_SHUTDOWN_SECONDS, MAX_SECONDS)
+    except StartupError:
+        return PLANNED_SHUTDOWN_SECONDS
 
 
 def worker_count(asked: int | None, configured: int | None, processors: int) -> int:

@@ -1,6 +1,6 @@
-"""Starts a container again whose shutdown ends only after its migration has given up.
+"""Starts a container again whose shutdown ends only after its migration or reboot has given up.
 
-A shutdown cannot be withdrawn, and the migration's task has to fail, so a transient unit watches.
+A shutdown cannot be withdrawn, and the task has to fail, so a transient unit watches.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ POLL_SECONDS: Final = 1.0
 
 def watch(host: Host, vmid: int) -> None:
     """Start the unit. A failure is only a warning."""
-    stopping = RunFiles(host.settings, vmid).stopping
+    files = RunFiles(host.settings, vmid)
     argv = [*own_command("daemons.pve_container"), "late-stop", str(vmid)]
     try:
-        if not unit.is_held(stopping):
-            stopping.unlink(missing_ok=True)  # every later request to stop creates it again
+        if not unit.is_held(files.stopping):
+            files.spared.touch()
+            files.stopping.unlink(missing_ok=True)  # every later request to stop creates it again
             host.run(in_unit(argv, f"--description=Start container {vmid} after a late shutdown"))
     except (CommandError, OSError) as err:
         host.out.warning(f"if CT {vmid} still stops, start it by hand: {err}")

@@ -2,6 +2,7 @@
 
 A guest that HA manages gets a request to HA instead, unless ``from_ha`` is set. With ``from_ha`` nothing is
 checked before the task, so the call cannot block. The ``_task`` functions raise GuestError or TaskError.
+Only a stop, or a shutdown with ``force``, kills a guest.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from quorate.guests.core.config.store import check_lock
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest, MigrationOptions, StartOptions
 from quorate.guests.core.managed import find_managed
-from quorate.guests.core.startup import StartupError, parse_startup
+from quorate.guests.core.replicas.marks import Mark, mark_change
+from quorate.guests.core.startup import planned_shutdown_limit
 from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.schema.permissions import ROOT
@@ -30,12 +32,13 @@ from quorate.tasks import Steps, TaskError, TaskStore, Upid, start_worker, stop_
 if TYPE_CHECKING:
     from quorate.guests.core.ha_requests import ManagedGuest
 
-SHUTDOWN_SECONDS: Final = 60
 OTHER_TASK_SECONDS: Final = 240.0
 """How long an HA start waits for a rollback or reboot of its guest; less than the LRM's limit for a start."""
 POLL_SECONDS: Final = 0.5
 _GUEST_TASKS: Final = ("qm", "vz")
 """Prefixes of the task types that change a guest."""
+_SHUTDOWN_TASKS: Final = ("qmshutdown", "vzshutdown")
+_REBOOT_TASKS: Final = ("qmreboot", "vzreboot")
 
 
 def start_task(
@@ -74,12 +77,18 @@ def shutdown_task(
     With ``from_ha`` and ``force`` neither a lock nor another task holds it up.
     """
     guest = load_guest(host, vmid)
-    if not from_ha and (managed := _stoppable_by_ha(host, guest, skiplock=skiplock)) is not None:
-        limit = _shutdown_timeout(host, guest) if timeout is None else timeout
-        return _run(host, guest, "hastop", user, partial(managed.request_stop, limit))
-    work = partial(guest.shutdown, timeout=timeout, force=force, skiplock=skiplock)
-    if from_ha and force:
-        work = partial(guest.ensure_stopped, timeout=timeout)
+    managed = None if from_ha else _stoppable_by_ha(host, guest, skiplock=skiplock)
+
+    def work() -> None:
+        if force and timeout == 0 and not guest.is_stopped():
+            host.out.warning(f"the timeout is 0, so guest {vmid} is killed without time to shut down")
+        if from_ha:
+            guest.ensure_stopped(timeout=timeout, force=force)
+        elif managed is None:
+            guest.shutdown(timeout=timeout, force=force, skiplock=skiplock)
+        else:
+            _shut_down_managed(host, guest, managed, timeout=timeout, force=force, skiplock=skiplock)
+
     return _run(host, guest, guest.task_types["shutdown"], user, work)
 
 
@@ -97,9 +106,10 @@ def stop_task(
     guest = load_guest(host, vmid)
     work = partial(guest.stop, timeout=timeout, skiplock=skiplock, owner=owner)
     if from_ha:
-        work = partial(guest.ensure_stopped, timeout=0)
+        work = partial(guest.ensure_stopped, timeout=0, force=True)
     elif owner is None and (managed := _stoppable_by_ha(host, guest, skiplock=skiplock)) is not None:
-        return _request(host, guest, "hastop", user, partial(managed.request_stop, 0), {"timeout": timeout})
+        kill = partial(_kill_managed, host, guest, managed)
+        return _request(host, guest, "hastop", user, kill, {"timeout": timeout})
     return _run(host, guest, guest.task_types["stop"], user, work)
 
 
@@ -164,11 +174,19 @@ def start_in_task(host: Host, vmid: int) -> None:
         managed.request_start()
 
 
+def is_stop_intended(host: Host, vmid: int) -> bool:
+    """Return whether HA must not restart a guest that is down. Raises GuestError."""
+    # In this order: a shutdown task sets the requested state before it ends.
+    if any(upid.type in _SHUTDOWN_TASKS for upid in _running_tasks(host, vmid)):
+        return True
+    managed = find_managed(host, load_guest(host, vmid).kind, vmid)
+    return managed is not None and managed.state != "started"
+
+
 def abort_shutdowns(host: Host, vmid: int, user: str | None) -> None:
-    """Abort the guest's shutdown tasks, which hold its lock. ``user``: only that user's tasks."""
-    kind = load_guest(host, vmid).task_types["shutdown"]
+    """Abort the guest's shutdown and reboot tasks, which hold its lock. ``user``: only that user's tasks."""
     for upid in _running_tasks(host, vmid):
-        if upid.type == kind and user in (None, upid.user):
+        if upid.type in (*_SHUTDOWN_TASKS, *_REBOOT_TASKS) and user in (None, upid.user):
             with suppress(TaskError):  # it has just ended
                 abort_task(upid, host.settings)
 
@@ -192,6 +210,50 @@ def _start_for_ha(host: Host, guest: Guest) -> None:
     guest.ensure_running()
 
 
+def _shut_down_managed(
+    host: Host, guest: Guest, managed: ManagedGuest, *, timeout: int | None, force: bool, skiplock: bool
+) -> None:
+    """HA learns of the shutdown only once it has succeeded, so a failure changes nothing under any master."""
+    if not guest.is_stopped():
+        timeout = _planned_timeout(host, guest) if timeout is None else timeout
+        try:
+            if force and managed.is_stopping():  # HA's own shutdown task may hold the lock
+                guest.ensure_stopped(timeout=timeout, force=True)
+            else:
+                guest.shutdown(timeout=timeout, force=force, skiplock=skiplock)
+        except GuestError as err:
+            if managed.state != "started":
+                raise
+            raise GuestError(
+                f"{err}. If {managed.label} still shuts down, HA starts it again. Give it a longer timeout,"
+                f" or let HA wait for it with 'ha-manager set {managed.sid} --state stopped'"
+            ) from err
+        _mark_replicas(host, guest)
+    elif force:  # HA may be starting it
+        managed.request_kill()
+        return
+    if (current := find_managed(host, guest.kind, guest.vmid)) is not None:
+        current.keep_stopped()
+
+
+def _kill_managed(host: Host, guest: Guest, managed: ManagedGuest) -> None:
+    """A reboot task would start the guest again, and HA's own shutdown would make the stop wait."""
+    is_stopping = managed.is_stopping()
+    abort_shutdowns(host, guest.vmid, None)
+    managed.request_kill()
+    if is_stopping and not guest.is_stopped():
+        guest.ensure_stopped(timeout=0, force=True)
+        _mark_replicas(host, guest)
+
+
+def _mark_replicas(host: Host, guest: Guest) -> None:
+    """Keep HA off the replicas that lack the guest's last writes, as after HA's own stop."""
+    try:
+        mark_change(host, guest.vmid, Mark.STOP)
+    except CfsError as err:
+        host.out.warning(f"unable to mark the replicas of guest {guest.vmid} as outdated: {err}")
+
+
 def _migrate_for_ha(host: Host, guest: Guest, options: MigrationOptions) -> None:
     if guest.kind == "lxc":  # its migration is a restart anyway, and copies local volumes before the shutdown
         options = replace(options, online=True)
@@ -199,7 +261,7 @@ def _migrate_for_ha(host: Host, guest: Guest, options: MigrationOptions) -> None
         if blocker := guest.relocation_blocker(options.target):
             raise GuestError(f"cannot relocate guest {guest.vmid} to node '{options.target}': {blocker}")
         host.out.line(f"shutting down guest {guest.vmid} to relocate it")
-        guest.shutdown(timeout=None, force=True, skiplock=False)
+        guest.shutdown(timeout=_planned_timeout(host, guest), force=False, skiplock=False)
     guest.migrate(options)
 
 
@@ -220,12 +282,8 @@ def _stoppable_by_ha(host: Host, guest: Guest, *, skiplock: bool) -> ManagedGues
     return managed
 
 
-def _shutdown_timeout(host: Host, guest: Guest) -> int:
-    with suppress(StartupError):
-        down = parse_startup(_read_config(host, guest).current.values.get("startup", "")).down
-        if down is not None:
-            return down
-    return SHUTDOWN_SECONDS
+def _planned_timeout(host: Host, guest: Guest) -> int:
+    return planned_shutdown_limit(_read_config(host, guest).current.values.get("startup", ""))
 
 
 def _read_config(host: Host, guest: Guest) -> GuestFile:

@@ -15,7 +15,7 @@ from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.power import GuestPower, Job
-from quorate.guests.core.startup import Group, LocalGuest, pause, stop_limit
+from quorate.guests.core.startup import Group, LocalGuest, graceful_stop_limit, pause, stop_limit
 
 POLL_SECONDS: Final = 1.0
 """Polling interval for quorum, free workers and finished jobs."""
@@ -160,7 +160,7 @@ def stop_all(
             if not power.is_running(guest):
                 continue
             jobs.wait_for_worker()
-            seconds = stop_limit(guest, timeout)
+            seconds = (stop_limit if force else graceful_stop_limit)(guest, timeout)
             say(f"Stopping {guest.label} (timeout = {seconds} seconds)")
             jobs.add(guest, partial(power.shut_down, guest, seconds, force=force), seconds + STOP_SECONDS)
         jobs.wait_for_all()

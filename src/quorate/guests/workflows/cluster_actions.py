@@ -24,6 +24,7 @@ from quorate.guests.core.startup import MAX_SECONDS, Group, LocalGuest, pause, t
 from quorate.guests.workflows.bulk import START_SECONDS, run_groups
 from quorate.node.host import Host
 from quorate.tasks import warn
+from quorate.tasks.log import warnings_in
 
 MAX_ERROR: Final = 1000
 """Characters of a guest's error; its own task has the full log."""
@@ -132,8 +133,12 @@ class _ProcessJob:
             return None
         with self.errors:
             self.errors.seek(0)
-            text = " ".join(self.errors.read(MAX_ERROR).decode(errors="replace").split())
-        return (text or f"exit code {code}") if code else "OK"
+            text = self.errors.read(MAX_ERROR).decode(errors="replace")
+        if code:
+            return " ".join(text.split()) or f"exit code {code}"
+        for warning in warnings_in(text.splitlines()):
+            warn(warning)
+        return "OK"
 
 
 def _begin(host: Host, user: str, action: Action, options: Options, guest: LocalGuest) -> _ProcessJob:

@@ -129,8 +129,11 @@ class Container:
     def stop(self, *, timeout: int | None, skiplock: bool, owner: str | None) -> None:
         control.stop(self._host, self.vmid, skiplock=skiplock)
 
-    def ensure_stopped(self, *, timeout: int | None) -> None:
-        control.ensure_stopped(self._host, self.vmid, timeout=timeout)
+    def ensure_stopped(self, *, timeout: int | None, force: bool) -> None:
+        if force:
+            control.ensure_stopped(self._host, self.vmid, timeout=timeout)
+        else:
+            self.shutdown(timeout=timeout, force=False, skiplock=True)
 
     def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
         from quorate.guests.migration.container import task

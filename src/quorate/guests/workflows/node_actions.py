@@ -37,6 +37,7 @@ from quorate.storage.space import SpaceError
 from quorate.storage.status import query
 from quorate.storage.storages import Storages
 from quorate.tasks import Steps, TaskError, TaskStore, Upid, task_status, warn
+from quorate.tasks.log import task_warnings
 
 T = TypeVar("T")
 
@@ -137,17 +138,19 @@ def stop_guests(
 
 @dataclass(frozen=True, slots=True)
 class TaskJob:
-    """A task that starts, stops or migrates a guest. ``is_done``: whether HA has carried out its request."""
+    """A task that starts, stops or migrates a guest. ``label``: repeat its warnings for this guest."""
 
     upid: Upid
     settings: Settings
-    is_done: Callable[[], bool] = lambda: True
+    label: str | None = None
 
     def status(self) -> str | None:
         if self.upid.is_running():
             return None
-        status = task_status(TaskStore(self.settings).log_path(self.upid))
-        return None if status == "OK" and not self.is_done() else status
+        log = TaskStore(self.settings).log_path(self.upid)
+        for text in task_warnings(log) if self.label else ():
+            warn(f"{self.label}: {text}")
+        return task_status(log)
 
 
 class LocalPower:
@@ -179,7 +182,7 @@ class LocalPower:
         is_direct = is_root and guest.vmid not in self._managed
         task = partial(actions.shutdown_task, self._host, guest.vmid, timeout=seconds, force=force)
         upid = _begin(partial(task, skiplock=is_root, user=self._user, from_ha=is_direct))
-        return TaskJob(upid, self._host.settings, lambda: not self.is_running(guest))
+        return TaskJob(upid, self._host.settings, guest.label)
 
 
 class LocalMover:

@@ -142,13 +142,16 @@ class VirtualMachine:
         seconds = control.SHUTDOWN_SECONDS if timeout is None else timeout
         control.stop(self._host, self.vmid, skiplock=skiplock, seconds=seconds, owner=owner)
 
-    def ensure_stopped(self, *, timeout: int | None) -> None:
+    def ensure_stopped(self, *, timeout: int | None, force: bool) -> None:
         if recovery.is_interrupted(self._host.settings, self.vmid):
             try:
                 recovery.settle_owned(self._host, self.vmid)  # a paused guest could not shut down
             except MigrationError as err:
                 self._host.out.warning(f"interrupted migration of VM {self.vmid}: {err}")
-        control.shut_down_with_node(self._host, self.vmid, seconds=timeout)
+        if force:
+            control.shut_down_with_node(self._host, self.vmid, seconds=timeout)
+        else:
+            self.shutdown(timeout=timeout, force=False, skiplock=True)
 
     def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
         try:

@@ -12,10 +12,9 @@ from quorate.base.process.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.availability.ha_state import ExitCode
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.replicas.marks import Mark, mark_change, needs_last_run
 from quorate.guests.core.replicas.records import replicas_of
-from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
+from quorate.guests.core.startup import PLANNED_SHUTDOWN_SECONDS, planned_shutdown_limit
 from quorate.guests.workflows import actions
 from quorate.guests.workflows.registry import load_guest
 from quorate.ha.daemons.storage_wait import reason_to_wait
@@ -26,10 +25,6 @@ from quorate.tasks import TaskError, TaskStore, Upid, stop_task, task_status
 
 _log = logging.getLogger(__name__)
 
-SHUTDOWN_SECONDS: Final = 60
-"""Before a guest is stopped by force, unless the order has its own timeout."""
-MOVE_SHUTDOWN_SECONDS: Final = 180
-"""After which a migration kills a container by default."""
 START_STALL_SECONDS: Final = 300.0
 """A start task that logs nothing for this long hangs, usually on its storage."""
 STOP_GRACE_SECONDS: Final = 60.0
@@ -47,7 +42,7 @@ def immediate_result(host: Host, job: Job) -> FinishedJob | None:
         return None
     try:
         is_done = _is_running(host, job) if job.state == "started" else _is_stopped(host, job)
-        is_done = is_done and not _needs_last_run(host, job)
+        is_done = is_done and not _needs_last_run(host, job) and not _has_asked(job)
     except _ERRORS:
         return None  # `run_job` finds and reports the cause
     return FinishedJob(job, ExitCode.SUCCESS) if is_done else None
@@ -72,6 +67,8 @@ def run_job(host: Host, job: Job) -> FinishedJob:
 def _start(host: Host, job: Job) -> FinishedJob:
     status = "OK"
     if not _is_running(host, job):
+        if actions.is_stop_intended(host, _vmid(job)):  # the master is about to replace this order
+            return FinishedJob(job, ExitCode.TRY_AGAIN)
         # A hook script may be what mounts or unlocks the storage
         has_hook = "hookscript" in load_guest(host, _vmid(job)).config.read().current.values
         if not has_hook and (reason := reason_to_wait(host, _vmid(job), job.waited)):
@@ -85,22 +82,43 @@ def _start(host: Host, job: Job) -> FinishedJob:
 
 
 def _stop(host: Host, job: Job) -> FinishedJob:
-    status = "OK"
-    if not _is_stopped(host, job):
-        timeout = SHUTDOWN_SECONDS if job.timeout is None else job.timeout
+    """Only a timeout of 0 and the node's shutdown kill. Any other stop is repeated until it succeeds."""
+    status, kills = "OK", job.uid is None or job.timeout == 0
+    was_running = not _is_stopped(host, job)
+    if was_running and not _has_asked(job):
+        timeout = _stop_timeout(host, job)
         _log.info("stopping service %s (timeout=%d)", job.sid, timeout)
         if timeout == 0:
             task = actions.stop_task(host, _vmid(job), from_ha=True)
         else:
-            task = actions.shutdown_task(host, _vmid(job), timeout=timeout, force=True, from_ha=True)
+            task = actions.shutdown_task(host, _vmid(job), timeout=timeout, force=kills, from_ha=True)
         status = _wait(host, task, timeout + STOP_GRACE_SECONDS)
-        if _is_stopped(host, job):
+    result = _verdict(job, _is_stopped(host, job), status, "the guest is still running")
+    if result.exit_code == ExitCode.SUCCESS:
+        if was_running or _has_asked(job) or _needs_last_run(host, job):
             _replicate_stopped(host, job)
-        elif job.uid is None:  # the node goes down all the same, and no run has the last writes
-            mark_change(host, _vmid(job), Mark.SHUTDOWN)
-    elif _needs_last_run(host, job):
-        _replicate_stopped(host, job)
-    return _verdict(job, _is_stopped(host, job), status, "the guest is still running")
+    elif not kills:
+        tool = "pct" if job.sid.startswith("ct:") else "qm"
+        advice = f"HA keeps waiting for its shutdown; '{tool} stop {_vmid(job)}' kills it"
+        return FinishedJob(job, ExitCode.TRY_AGAIN, f"{result.message}. {advice}")
+    elif job.uid is None:  # the node goes down all the same, and no run has the last writes
+        mark_change(host, _vmid(job), Mark.SHUTDOWN)
+    return result
+
+
+def _has_asked(job: Job) -> bool:
+    """Return whether an earlier run of this job has asked the guest to shut down."""
+    return job.state in _STOPS and job.waited > 0
+
+
+def _stop_timeout(host: Host, job: Job) -> int:
+    if job.timeout is not None:
+        return job.timeout
+    if job.uid is None:  # the LRM has already applied the ``down`` time
+        return PLANNED_SHUTDOWN_SECONDS
+    return planned_shutdown_limit(
+        load_guest(host, _vmid(job)).config.read().current.values.get("startup", "")
+    )
 
 
 def _needs_last_run(host: Host, job: Job) -> bool:
@@ -137,23 +155,9 @@ def _move(host: Host, job: Job) -> FinishedJob:
         return FinishedJob(job, ExitCode.IGNORED)
     _log.info("service %s - start %s to node '%s'", job.sid, job.state, job.target)
     online = is_running and job.state == "migrate"
-    options = MigrationOptions(target=job.target, timeout=_long_down_time(host, job))
-    task = actions.migrate_task(host, _vmid(job), job.target, online=online, options=options, from_ha=True)
+    task = actions.migrate_task(host, _vmid(job), job.target, online=online, from_ha=True)
     status = _wait(host, task, None)  # a migration has its own limits on lack of progress
     return _verdict(job, _owner(host, job) == job.target, status, "the guest is still on this node")
-
-
-def _long_down_time(host: Host, job: Job) -> int | None:
-    """Return a container's ``down`` time if its migration would otherwise kill it sooner."""
-    if not job.sid.startswith("ct:"):
-        return None
-    try:
-        down = parse_startup(
-            load_guest(host, _vmid(job)).config.read().current.values.get("startup", "")
-        ).down
-    except StartupError:
-        return None
-    return min(down, MAX_SECONDS) if down is not None and down > MOVE_SHUTDOWN_SECONDS else None
 
 
 def _verdict(job: Job, succeeded: bool, task_result: str, otherwise: str) -> FinishedJob:

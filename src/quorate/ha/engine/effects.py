@@ -291,7 +291,7 @@ class Job:
     target: str | None = None
     timeout: int | None = None
     waited: float = 0.0
-    """Seconds for which this start has been put off with `ExitCode.TRY_AGAIN`."""
+    """Seconds for which this job has been put off with `ExitCode.TRY_AGAIN`."""
 
 
 @dataclass(frozen=True)

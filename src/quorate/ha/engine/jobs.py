@@ -31,6 +31,8 @@ RETRY_PAUSES: Final = (10.0, 30.0, 60.0, 120.0, 300.0)
 """Seconds before the first, second, … retry of a start, so that a short outage does not use them all up."""
 STORAGE_PAUSE: Final = 10.0
 """Seconds between the starts of a guest that waits for its storage."""
+SHUTDOWN_REPEAT: Final = 600.0
+"""Seconds after which a guest that is still running is asked to shut down again. It may have been booting."""
 ACCEPT_TIMEOUT: Final = 60.0
 """Seconds that a move waits for the LRM of its target."""
 MAX_MESSAGE: Final = 300
@@ -55,7 +57,7 @@ class Jobs:
         self._queued_at: dict[str, float] = {}
         self._ordered_at: dict[str, float] = {}
         self._put_off: dict[str, tuple[float, float]] = {}
-        """By UID: since when, and until when, a start waits for its storage."""
+        """By UID: since when, and until when, a start waits for its storage or a stop for its guest."""
         self._start_order = StartOrder()
 
     @property
@@ -84,6 +86,8 @@ class Jobs:
             if job.uid in self.results and not (job.state == "stopped" and regular):
                 continue
             if job.sid not in self.running and self._may_begin(job, job.uid, view, now):
+                if job.state != "started" and now - self._put_off.get(job.uid, (now,))[0] > SHUTDOWN_REPEAT:
+                    del self._put_off[job.uid]
                 if job.uid in self._put_off:  # its reason stays in view while the storage is probed
                     ready.append(replace(job, waited=now - self._put_off[job.uid][0]))
                 else:
@@ -146,7 +150,7 @@ class Jobs:
     def _postpone(self, finished: FinishedJob, uid: str, now: float) -> Steps[None]:
         """Waiting is no failed attempt: it uses up no restart, and the master gets no result."""
         sid, reason = finished.job.sid, finished.message or "waiting"
-        if uid not in self._put_off:
+        if uid not in self._put_off and finished.message:
             yield from Report(f"service '{sid}': {reason[:MAX_MESSAGE]}", ("wait", sid), "warning")
         since = self._put_off.get(uid, (now, now))[0]
         backoff = min((now - since) / 2, RETRY_PAUSES[-1]) if finished.was_tried else 0.0

@@ -85,6 +85,10 @@ def _stopped(master: MasterState, sid: str, service: Service) -> Steps[None]:
         yield from master.relocate(sid, owner)
     if master.is_set_aside(sid):
         return
+    if _awaits_shutdown(master, service):  # unlike `stopped`, this state keeps the node's watchdog armed
+        yield from master.change(sid, "request_stop")
+        master.mark_unprotected(service)
+        return
     if service.cmd is not None and service.cmd[0] == "stop":
         service.cmd = None
         decision = ("command", ["stop", sid], "ignored", "already-stopped")
@@ -214,7 +218,12 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
     """Move a started service if maintenance or its rules ask for that."""
     chooser = master.chooser
     selection = chooser.select_unchecked(sid)
-    if (failed := chooser.failed_moves.get(sid)) is not None and chooser.is_paused(sid):
+    failed = chooser.failed_moves.get(sid)
+    if failed is not None and chooser.is_held(sid) and selection.node not in (None, service.node):
+        retry = f"HA does not try again by itself: run 'ha-manager relocate {sid} {selection.node}'"
+        master.waits[sid] = Wait(f"{failed.reason}; {retry}")
+        return
+    if failed is not None and chooser.is_paused(sid):
         leaves = selection.node != service.node
         sequel = "HA tries to move it again after a pause" if leaves else "it stays where it is"
         reason = f"{failed.reason}; {sequel}"
@@ -238,7 +247,7 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
         )
     elif selection.node != service.node:
         yield from _begin_move(master, sid, service, selection)
-    elif failed is not None:
+    elif failed is not None and not chooser.is_held(sid):
         chooser.forget(sid)
     is_home = service.state == "started" and service.maintenance_node == service.node
     if is_home and master.nodes.state(service.node) == "online":
@@ -317,7 +326,12 @@ def _begin_queued_move(master: MasterState, sid: str, service: Service) -> Steps
 def _request_stop(master: MasterState, sid: str, service: Service) -> Steps[None]:
     result = master.result(service)
     if result is None:
-        yield from fence_if_lost(master, sid)
+        if (yield from fence_if_lost(master, sid)) or not _awaits_shutdown(master, service):
+            return
+        if master.requested(sid) == "started":
+            yield from master.resume(sid)
+        elif _stop_timeout(service) == 0:
+            yield from master.change(sid, "request_stop", timeout=0)
     elif result.exit_code == ExitCode.SUCCESS:
         yield from master.change(sid, "stopped")
     elif result.exit_code == ExitCode.WRONG_NODE and master.policy.follow_membership:
@@ -326,6 +340,13 @@ def _request_stop(master: MasterState, sid: str, service: Service) -> Steps[None
     else:
         failure = f"the stop on node '{service.node}' failed: {_describe(result)}"
         yield from master.change(sid, "error", cause=_error_cause(sid, failure))
+
+
+def _awaits_shutdown(master: MasterState, service: Service) -> bool:
+    """Return whether the LRM of an online node reports that the guest has not shut down in time."""
+    agent = master.view.agents.get(service.node)
+    is_waiting = agent is not None and service.uid in agent.waiting
+    return is_waiting and master.policy.check_orders and master.nodes.is_member(service.node)
 
 
 def _freeze(master: MasterState, sid: str, service: Service) -> Steps[None]:

@@ -1,5 +1,7 @@
 """Operations on a VM that HA manages become requests to HA. No process starts here."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from quorate.base.clock import Clock
@@ -19,7 +21,6 @@ from quorate.guests.workflows.node_actions import LocalPower, stop_guests
 from quorate.guests.workflows.registry import load_guest
 from quorate.guests.workflows.virtual_machine import VirtualMachine
 from quorate.node.host import Host
-from quorate.schema import ApiError
 from tests.support.guests.vm_api import ONE, api as api, create, refusal, text_of
 
 
@@ -101,14 +102,65 @@ def test_start_sets_the_requested_state_with_the_callers_vm_privileges(cluster, 
     [
         ("status/stop", {}, "hastop", "stop vm:100 0"),
         ("status/stop", {"skiplock": "1"}, "hastop", "stop vm:100 0"),
-        ("status/shutdown", {}, "hastop", "stop vm:100 45"),
-        ("status/shutdown", {"timeout": "7"}, "hastop", "stop vm:100 7"),
+        ("status/stop", {"overrule-shutdown": "1"}, "hastop", "stop vm:100 0"),
+        ("status/shutdown", {"forceStop": "1"}, "qmshutdown", "stop vm:100 0"),
         ("migrate", {"target": "n2"}, "hamigrate", "migrate vm:100 n2"),
     ],
 )
 def test_stop_and_migration_are_queued(cluster, path, parameters, task, command):
     cluster.api("POST", f"{ONE}/{path}", **parameters)
     assert (cluster.tasks, cluster.commands, cluster.direct) == ([(task, "root@pam")], [command], [])
+
+
+@pytest.fixture
+def running(cluster, monkeypatch):
+    cluster.write("resources.cfg", "vm: 100\n\tstate started\n")
+    monkeypatch.setattr(VirtualMachine, "is_stopped", lambda _: bool(cluster.direct))
+    return cluster
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_shutdown_runs_on_the_node_and_then_keeps_the_vm_stopped(running, force):
+    running.api("POST", f"{ONE}/status/shutdown", timeout="7", forceStop=str(int(force)))
+    assert (running.direct, running.commands) == ([("shutdown", 7, force, False)], [])
+    assert "state stopped" in running.read("resources.cfg")
+    assert actions.is_stop_intended(running.host, 100)
+
+
+def test_shutdown_that_times_out_fails_and_leaves_the_vm_protected(running, monkeypatch):
+    def time_out(*_, **__):
+        raise control.ShutdownPendingError("got timeout")
+
+    monkeypatch.setattr(VirtualMachine, "shutdown", time_out)
+    assert "HA starts it again" in refusal(running.api, "POST", f"{ONE}/status/shutdown")
+    assert (running.commands, running.read("crm_commands")) == ([], "")
+    assert not actions.is_stop_intended(running.host, 100)
+
+
+def test_forced_shutdown_without_any_time_is_a_warning(running, capsys):
+    running.api("POST", f"{ONE}/status/shutdown", timeout="0", forceStop="1")
+    assert "WARN: the timeout is 0" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("state", "direct"), [("started", []), ("request_stop", [("ensure_stopped", 0, True)])]
+)
+def test_stop_kills_the_vm_itself_if_ha_already_waits_for_its_shutdown(running, state, direct):
+    running.status.service_status["vm:100"].state = state
+    running.publish()
+    running.api("POST", f"{ONE}/status/stop")
+    assert (running.direct, running.commands) == (direct, ["stop vm:100 0"])
+
+
+@pytest.mark.parametrize("state", ["started", "ignored"])
+def test_stop_aborts_a_hanging_reboot(cluster, monkeypatch, state):
+    cluster.write("resources.cfg", f"vm: 100\n\tstate {state}\n")
+    tasks = [SimpleNamespace(type=kind, user="root@pam") for kind in ("qmreboot", "qmshutdown", "qmclone")]
+    aborted = []
+    monkeypatch.setattr(actions, "_running_tasks", lambda *_: tasks)
+    monkeypatch.setattr(actions, "abort_task", lambda upid, _: aborted.append(upid.type))
+    cluster.api("POST", f"{ONE}/status/stop", **{"overrule-shutdown": "1"})
+    assert set(aborted) == {"qmreboot", "qmshutdown"}
 
 
 def test_refused_command_fails_the_task_although_an_equal_one_was_accepted(cluster):
@@ -145,7 +197,7 @@ def test_tasks_of_the_lrm_are_not_redirected(cluster):
     actions.migrate_task(cluster.host, 100, "n2", online=True, from_ha=True)
     assert [kind for kind, _ in cluster.tasks] == ["qmstart", "qmshutdown", "qmstop", "qmigrate"]
     *power, (_, options) = cluster.direct
-    assert power == [("ensure_running",), ("ensure_stopped", 5), ("ensure_stopped", 0)]
+    assert power == [("ensure_running",), ("ensure_stopped", 5, True), ("ensure_stopped", 0, True)]
     assert (options.target, options.online, options.force, options.with_local_disks) == (
         "n2",
         True,
@@ -167,6 +219,7 @@ def test_relocation_shuts_the_vm_down_only_if_it_can_move(cluster, monkeypatch):
     assert cluster.direct == []
     actions.migrate_task(cluster.host, 100, "n2", online=False, from_ha=True)
     assert [call[0] for call in cluster.direct] == ["shutdown", "migrate"]
+    assert cluster.direct[0] == ("shutdown", 45, False, False), "a relocation must not kill"
 
 
 def test_container_is_loaded_and_unknown_guest_gives_a_clear_error(cluster):
@@ -187,15 +240,6 @@ def test_container_is_loaded_and_unknown_guest_gives_a_clear_error(cluster):
 )
 def test_operations_that_ha_would_undo_are_refused(cluster, path, parameters, message):
     assert refusal(cluster.api, "POST", f"{ONE}/{path}", **parameters).startswith(message)
-
-
-def test_overrule_shutdown_is_refused(cluster):
-    with pytest.raises(ApiError) as error:
-        cluster.api("POST", f"{ONE}/status/stop", **{"overrule-shutdown": "1"})
-    assert (error.value.status, error.value.errors) == (
-        400,
-        {"overrule-shutdown": "Not applicable for HA resources."},
-    )
 
 
 def test_start_is_refused_if_ha_would_not_carry_it_out(cluster):
@@ -298,7 +342,7 @@ def test_evacuation_waits_for_the_result_of_an_ha_migration(cluster, succeeds):
 
 @pytest.mark.parametrize(
     ("only", "ignore_ha", "tasks"),
-    [(None, False, []), ({100}, False, ["hastop"]), (None, True, ["qmshutdown"])],
+    [(None, False, []), ({100}, False, ["qmshutdown"]), (None, True, ["qmshutdown"])],
 )
 def test_stopall_leaves_a_managed_vm_to_ha_until_the_last_pass(cluster, monkeypatch, only, ignore_ha, tasks):
     monkeypatch.setattr(NoGuests, "is_running", lambda *_: not cluster.tasks)

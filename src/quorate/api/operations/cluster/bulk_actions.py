@@ -8,7 +8,7 @@ from typing import Any, Final
 from quorate.api.operations.nodes.guest.bulk import DEFAULT_TIMEOUT, MAX_WORKERS
 from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
 from quorate.cfs.state import is_online
-from quorate.guests.core.startup import stop_limit
+from quorate.guests.core.startup import graceful_stop_limit, stop_limit
 from quorate.guests.workflows.cluster_actions import Action, Options, run_action
 from quorate.node.host import Host
 from quorate.schema import (
@@ -29,8 +29,9 @@ def _start(ctx: Context, timeout: int | None = None) -> Options:
     return lambda guest: {"timeout": timeout} if guest.kind == "qemu" else {}
 
 
-def _shutdown(ctx: Context, timeout: int = DEFAULT_TIMEOUT, force_stop: bool = True) -> Options:
-    return lambda guest: {"timeout": stop_limit(guest, timeout), "forceStop": force_stop}
+def _shutdown(ctx: Context, timeout: int = DEFAULT_TIMEOUT, force_stop: bool = False) -> Options:
+    limit = stop_limit if force_stop else graceful_stop_limit
+    return lambda guest: {"timeout": limit(guest, timeout), "forceStop": force_stop}
 
 
 def _suspend(ctx: Context, to_disk: bool = False, statestorage: str | None = None) -> Options:
@@ -115,7 +116,7 @@ OPERATIONS: Final = [
                 optional=True,
             ),
             "force-stop": Boolean(
-                description="Stop guests that do not shut down in time.", default=True, optional=True
+                description="Stop guests that do not shut down in time.", default=False, optional=True
             ),
         },
     ),

@@ -23,7 +23,8 @@ from quorate.guests.workflows.node_actions import LocalPower
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT
-from quorate.tasks import Upid, local_node
+from quorate.tasks import TaskStore, Upid, local_node, warn
+from quorate.tasks.log import task_warnings
 
 USAGE: Final = "usage, as root: pvesh guest-action USER ACTION TYPE VMID JSON"
 
@@ -42,8 +43,14 @@ def run(argv: Sequence[str], settings: Settings) -> int:
     except ApiError as err:
         return _fail(" ".join([err.message, *(f"{key}: {why}" for key, why in (err.errors or {}).items())]))
     print(f"{guest.label}: {upid or 'nothing to do'}", flush=True)
+    if upid is None:
+        return 0
     with Path(os.devnull).open("w") as discarded:
-        return 0 if upid is None else follow(upid, settings, discarded)
+        status = follow(upid, settings, discarded)
+    if action is Action.SHUTDOWN and not status:  # the bulk task has to show a kill
+        for text in task_warnings(TaskStore(settings).log_path(upid)):
+            warn(f"{guest.label}: {text}")
+    return status
 
 
 def _start_task(

@@ -130,14 +130,14 @@ def ensure_stopped(host: Host, vmid: int, *, timeout: int | None) -> None:
 
 
 def reboot(host: Host, vmid: int, *, timeout: int | None = None) -> None:
-    """Shut a container down, kill it after ``timeout`` seconds, and start it with its pending changes."""
+    """Shut a container down and start it with its pending changes. After a timeout it keeps running."""
     config = ConfigStore(host, vmid, "lxc")
     with config.lock():
         _check_lock(config, config.read())
         require_running(host, vmid)
         with raising(GuestError, CfsError):
             host.cfs.require_quorate()  # else it would stop and not start again
-        shutdown_locked(host, vmid, timeout=timeout, force=True)
+        shutdown_locked(host, vmid, timeout=timeout)
         start_locked(host, vmid)
 
 

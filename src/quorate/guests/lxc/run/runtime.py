@@ -61,7 +61,7 @@ class RunFiles:
 
     @property
     def spared(self) -> Path:
-        """Exists once a drain has tried to move the container: no migration kills it until its next start."""
+        """Exists from a shutdown that a move or reboot has given up on until the container's next start."""
         return self.directory / "spared"
 
     @property

@@ -162,8 +162,7 @@ class ContainerSource(SourceNode):
                 is_ours = self._config.read().current.values.get("lock") == "migrate"
                 if is_ours and is_running(host.settings, self._vmid):
                     self._journey.say(f"waiting for the shutdown of CT {self._vmid}, to start it again")
-                    force = not shutdown_policy.is_spared(host, self._vmid)
-                    control.shutdown_locked(host, self._vmid, timeout=record.shutdown_timeout, force=force)
+                    control.shutdown_locked(host, self._vmid, timeout=record.shutdown_timeout)
         except GuestError as err:
             host.out.warning(f"CT {self._vmid} may still shut down: {err}")
         record.shutdown_timeout = None

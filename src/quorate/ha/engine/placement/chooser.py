@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.config.availability.ha_model import HaConfig, Rule
-from quorate.config.availability.ha_state import ManagerStatus
+from quorate.config.availability.ha_state import NOT_KILLED, ManagerStatus, NodeState
 from quorate.guests.core.replicas.plan import age_text
 from quorate.ha.engine.effects import (
     EffectError,
@@ -49,6 +49,8 @@ class FailedMove:
     retry_at: float
     live: bool = False
     """It was a live migration, which leaves the guest running."""
+    held_in: NodeState | None = None
+    """If the guest did not shut down in time: the state of its node. Each retry could restart the guest."""
 
 
 class Chooser:
@@ -105,8 +107,15 @@ class Chooser:
         if self._policy.check_blockers:
             count = self.failed_moves[sid].count if sid in self.failed_moves else 0
             pause = MOVE_PAUSES[min(count, len(MOVE_PAUSES) - 1)]
-            live = self._status.service_status[sid].state == "migrate"
-            self.failed_moves[sid] = FailedMove(count + 1, target, reason, self._now + pause, live)
+            service = self._status.service_status[sid]
+            live = service.state == "migrate"
+            held_in = self._nodes.state(service.node) if NOT_KILLED in reason else None
+            self.failed_moves[sid] = FailedMove(count + 1, target, reason, self._now + pause, live, held_in)
+
+    def is_held(self, sid: str) -> bool:
+        """Return whether a slow shutdown rules out automatic moves, until the node's state changes."""
+        node = self._status.service_status[sid].node
+        return sid in self.failed_moves and self.failed_moves[sid].held_in == self._nodes.state(node)
 
     def is_paused(self, sid: str) -> bool:
         return sid in self.failed_moves and self._now < self.failed_moves[sid].retry_at
@@ -178,7 +187,7 @@ class Chooser:
 
     def _can_move(self, move: Move) -> Steps[bool]:
         for sid in move.sids:
-            if sid in self._config.set_aside or self.is_paused(sid):
+            if sid in self._config.set_aside or self.is_paused(sid) or self.is_held(sid):
                 return False
             if self._policy.check_orders and move.source in self._nodes.unavailable:
                 return False

@@ -1,4 +1,4 @@
-"""What members with quorate 0.4 or older lack. Their ``lrm_status`` identifies them, also while offline."""
+"""What members with an older quorate lack. Their ``lrm_status`` identifies them, also while offline."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ def older_nodes(agents: Mapping[str, AgentStatus]) -> list[str]:
 
 
 def move_may_kill(sid: str, service: Service, agents: Mapping[str, AgentStatus]) -> bool:
-    """Return whether this is a container that its node kills after 180 s, whatever its ``down`` time."""
-    return sid.startswith("ct:") and service.state == "started" and _is_older(agents.get(service.node))
+    """Return whether this is a container that its node, with 0.5 or older, kills if it shuts down slowly."""
+    agent = agents.get(service.node)
+    is_older = agent is not None and agent.protocol in (1, 2)
+    return sid.startswith("ct:") and service.state == "started" and is_older
 
 
 def negative_rule_problem(rule: NodeRule, agents: Mapping[str, AgentStatus]) -> str | None:

@@ -268,7 +268,7 @@ OPERATIONS: Final = [
         parameters={
             **_SID,
             "timeout": Integer(
-                description="Seconds for the shutdown before the guest is killed; 0 kills it at once.",
+                description="Seconds after which a guest that still runs is reported; 0 kills it at once.",
                 minimum=0,
                 default=DEFAULT_STOP_TIMEOUT,
                 optional=True,

@@ -42,7 +42,7 @@ def _stop(
     ctx: Context,
     node: str,
     vms: list[str] | None = None,
-    force_stop: bool = True,
+    force_stop: bool = False,
     timeout: int = DEFAULT_TIMEOUT,
     max_workers: int | None = None,
     ignore_ha: bool = False,
@@ -151,7 +151,7 @@ OPERATIONS: Final = [
                 optional=True,
             ),
             "force-stop": Boolean(
-                description="Stop guests that do not shut down in time.", default=True, optional=True
+                description="Stop guests that do not shut down in time.", default=False, optional=True
             ),
             "timeout": Integer(
                 description="Shutdown timeout in seconds, for guests without their own.",

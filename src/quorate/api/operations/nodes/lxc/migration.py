@@ -114,7 +114,7 @@ OPERATIONS: Final = [
             "restart": Boolean(description="Allow restarting a running container.", optional=True),
             "online": Boolean(description="Refused for a running container: use 'restart'.", optional=True),
             "timeout": Integer(
-                description="Seconds for the shutdown, after which the container is killed.",
+                description="Seconds for the shutdown, after which the migration fails.",
                 default=SHUTDOWN_TIMEOUT,
                 minimum=0,
                 optional=True,

@@ -42,7 +42,7 @@ def _stop(ctx: Context, node: str, vmid: str, skiplock: bool = False, overrule_s
         if not is_managed:
             control.require_running(host, int(vmid))
         if overrule_shutdown:
-            overrule_shutdowns(ctx, vmid, is_managed=is_managed)
+            overrule_shutdowns(ctx, vmid)
         return str(actions.stop_task(host, int(vmid), skiplock=skiplock, owner=elsewhere, user=ctx.user))
 
 
@@ -72,9 +72,11 @@ def _shutdown(
 
 
 def _reboot(ctx: Context, node: str, vmid: str, timeout: int | None = None) -> str:
+    from quorate.guests.migration.shutdown_policy import reboot  # keeps it out of a start's imports
+
     with refusing():
         control.require_running(checked_host(ctx, vmid), int(vmid))
-    return run_task(ctx, "vzreboot", vmid, partial(control.reboot, timeout=timeout), quorum=True)
+    return run_task(ctx, "vzreboot", vmid, partial(reboot, timeout=timeout), quorum=True)
 
 
 def _refuse_checkpoint(ctx: Context, node: str, vmid: str) -> NoReturn:
@@ -83,7 +85,7 @@ def _refuse_checkpoint(ctx: Context, node: str, vmid: str) -> NoReturn:
 
 
 _TIMEOUT: Final = Integer(
-    description="Seconds to wait for the shutdown. Default: 'down' of its 'startup' option, or 60.",
+    description="Seconds to wait for the shutdown. Default: 'down' of its 'startup' option, or 60 (HA: 180).",
     minimum=0,
     maximum=MAX_TIMEOUT,
     optional=True,
@@ -106,7 +108,7 @@ OPERATIONS: Final = [
         {
             "skiplock": SKIPLOCK,
             "overrule-shutdown": Boolean(
-                description="Abort the container's running shutdown tasks.", default=False, optional=True
+                description="Abort the container's shutdown and reboot tasks.", default=False, optional=True
             ),
         },
     ),
@@ -123,7 +125,7 @@ OPERATIONS: Final = [
     ),
     API.declare(
         "vm_reboot",
-        "Shut a container down, or stop it after the timeout, and start it with its pending changes.",
+        "Shut a container down and start it again, which applies pending changes.",
         _reboot,
         {"timeout": _TIMEOUT},
     ),

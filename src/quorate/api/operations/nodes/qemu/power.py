@@ -53,8 +53,7 @@ def _stop(
     host = checked_host(ctx, vmid, exists=migratedfrom is None and not (skiplock and _is_stray(ctx, vmid)))
     with refusing():
         if overrule_shutdown:
-            is_managed = migratedfrom is None and ha_resource(ctx, vmid) is not None
-            overrule_shutdowns(ctx, vmid, is_managed=is_managed)
+            overrule_shutdowns(ctx, vmid)
         return str(
             actions.stop_task(
                 host, int(vmid), timeout=timeout, skiplock=skiplock, owner=migratedfrom, user=ctx.user
@@ -177,7 +176,7 @@ OPERATIONS: Final = [
                 optional=True,
             ),
             "overrule-shutdown": Boolean(
-                description="Abort the VM's running shutdown tasks.", default=False, optional=True
+                description="Abort the VM's shutdown and reboot tasks.", default=False, optional=True
             ),
         },
     ),
@@ -186,7 +185,7 @@ OPERATIONS: Final = [
         "Ask the guest to shut down.",
         _shutdown,
         {
-            "timeout": _timeout("Seconds to wait. Default: 'down' of its 'startup' option, or 60."),
+            "timeout": _timeout("Seconds to wait. Default: 'down' of its 'startup' option, or 60 (HA: 180)."),
             "forceStop": Boolean(description="Stop the VM if it takes longer.", default=False, optional=True),
             "skiplock": SKIPLOCK,
             "keepActive": _KEEP_ACTIVE,
