@@ -212,7 +212,11 @@ def _scan_host_keys(host: Host, address: Address) -> str:
         scan = host.run(["ssh-keyscan", "-T", "20", "-p", str(address.port), address.host], check=False)
     if "getaddrinfo" in scan.stderr:
         raise StorageError(f"'{address.host}' does not resolve: add it to DNS or to /etc/hosts on each node")
-    if not (keys := scan.stdout).strip():
-        raise StorageError(f"no SSH server responds at {address.host}, port {address.port}")
+    # OpenSSH 10 also prints the server's greeting there, as a comment
+    keys = "".join(f"{line}\n" for line in scan.stdout.splitlines() if line.strip()[:1] not in ("", "#"))
+    if not keys:
+        raise StorageError(
+            f"no SSH server sends a host key at {address.host}, port {address.port}: check the address"
+        )
     host.out.line(f"trusting the present host keys of {address.host}")
     return keys
