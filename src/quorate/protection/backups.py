@@ -17,6 +17,7 @@ from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer
 from quorate.protection.snapshot import Snapshot
 from quorate.storage.archive_names import backup_file, parse_server_name
 from quorate.storage.backends.restic.setup import read_state
+from quorate.storage.identity import own_mount
 from quorate.storage.traits import traits_of
 
 
@@ -143,13 +144,21 @@ class Backups:
             return writer
         return serving_node(address, nodes, writer) or next(iter(holders), None)
 
+    def _is_shared(self, name: str, node: str) -> bool:
+        """A directory on the node's root disk is lost with the node, whatever its flag says."""
+        storage = self._snapshot.state.storages[name]
+        if not storage.shared:
+            return False
+        mount = own_mount.read(self._snapshot.host.settings, node, name, storage)
+        return mount is None or mount.point != own_mount.ROOT
+
     def _locate(self, guest: Protection, server: str | None) -> tuple[Place, str | None]:
         """Return where the last archive is, and why it cannot be read now."""
         snapshot, status = self._snapshot, guest.backup
         name, holder = (status.archive or "").partition(":")[0], status.node or guest.node
         place: Place = "same-node" if holder == guest.node else "other-node"
         nodes = [holder] if snapshot.online.get(holder) else []
-        if name in snapshot.state.storages and snapshot.state.storages[name].shared:
+        if name in snapshot.state.storages and self._is_shared(name, holder):
             place, nodes = "shared", [node for node, online in snapshot.online.items() if online]
         if name in snapshot.state.storages and remote_address(snapshot.state.storages[name].options):
             place = "off-site" if server is None else "same-node" if server == guest.node else "other-node"

@@ -15,6 +15,8 @@ from quorate.node.usage import Space
 from quorate.storage.usage import Directory, Status
 
 DIRECTORY: Final = "/run/quorate-storage/attempts"
+REVISION: Final = 2
+"""Raised when an activation gets a new step, so that an upgraded node repeats it without a reboot."""
 SANDBOX_MOUNTS: Final = frozenset({"/boot", "/home", "/root", "/usr"})
 """The status daemon sees these as mount points even where other processes do not."""
 
@@ -32,6 +34,7 @@ def fingerprint(storage: Storage, status: Status, mounted: Set[str]) -> str:
     path = Path(place.path if isinstance(place, Directory) else "/")
     above = sorted(filter(path.is_relative_to, mounted - SANDBOX_MOUNTS))
     facts = [
+        REVISION,
         storage.kind,
         storage.content,
         storage.shared,

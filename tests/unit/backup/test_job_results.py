@@ -34,6 +34,8 @@ def host(world, monkeypatch):
     text = f"{STORAGES}\ndir: far\n\tpath /far\n\tcontent backup\n\tshared 1\n"
     (world.mount / "storage.cfg").write_text(text)
     world.at("/far/dump").mkdir(parents=True)
+    world.at("/proc").mkdir(exist_ok=True)
+    world.at("/proc/mounts").write_text("nas:/x /far nfs4 rw 0 0\n")
     set_jobs(world, nightly="nas", away="far")
     host = Host(settings=world.api.settings, node="n1")
     state = State(members=host.cfs.members(), guests=host.cfs.guests(), storages=parse_storages(text))
@@ -211,3 +213,11 @@ def test_repository_at_any_address_of_a_node_is_not_off_site(world, host, monkey
     monkeypatch.setattr(Cfs, "status_of_all", lambda _, key: facts if key == FACTS_KEY else {})
     status.record_success(host.cfs, 100, time.time(), "far:backup/x", "n1", ["scsi0"])
     assert place in answer(host).details.values()
+
+
+@pytest.mark.parametrize(("mounts", "place"), [("", "same node"), ("nas:/x /far nfs4 rw 0 0\n", "shared")])
+def test_shared_directory_on_the_root_disk_counts_as_the_same_node(world, host, mounts, place):
+    world.at("/proc/mounts").write_text(mounts)
+    set_jobs(world, away="far")
+    run(world, "away", "far")
+    assert f"on 'far' ({place})" in answer(host).text

@@ -257,6 +257,56 @@ def test_shared_directory_is_not_accepted_while_it_is_unmounted(tmp_path):
         node.driver.activate()
 
 
+@pytest.mark.parametrize("kind", ["dir", "btrfs"])
+@pytest.mark.parametrize("path", ["/data", "/data/below"])
+def test_backup_directory_needs_its_mount_but_accepts_another_disk(tmp_path, kind, path):
+    node = Node(tmp_path, kind, f"path {path}\n content backup")
+    node.driver.activate()
+    node.empty()
+    node.write("proc/mounts", f"/dev/sdc /data {kind} rw 0 0\n")
+    node.driver.activate()
+    node.write("proc/mounts", f"/dev/sda / {kind} rw 0 0\n")
+    with pytest.raises(StorageError, match=r"'/data' is not mounted.*pvesm accept data"):
+        node.storages.directory("data", "backup")
+    assert "'/data' is not mounted" in str(node.status())
+    node.driver.accept_identity()
+    node.driver.activate()
+    assert isinstance(node.status(), Space)
+
+
+def test_mount_is_recorded_while_the_storage_is_added(tmp_path):
+    node = Node(tmp_path, "dir", "path /data\n content backup")
+    config = (tmp_path / "etc/pve/storage.cfg").read_text()
+    node.write("etc/pve/storage.cfg", "")
+    with setup.adding(node.host, "data", node.driver.storage, {}):
+        node.write("etc/pve/storage.cfg", config)
+    node.write("proc/mounts", "")
+    with pytest.raises(StorageError, match="is not mounted"):
+        node.driver.activate()
+
+
+def test_mount_of_a_services_sandbox_is_not_required(tmp_path):
+    node = Node(tmp_path, "dir", "path /data\n content backup")
+    root = node.write("proc/1/mounts", "/dev/sda / ext4 rw 0 0\n")
+    node.driver.activate()
+    node.write("proc/mounts", root.read_text())
+    node.driver.activate()
+    assert isinstance(node.status(), Space)
+
+
+def test_shared_backup_directory_is_refused_on_a_node_that_never_mounted_it(tmp_path):
+    node = Node(tmp_path, "dir", "path /data\n content backup\n shared 1")
+    node.driver.activate()
+    node.write("proc/mounts", "/dev/sda / ext4 rw 0 0\n")
+    other = Storages(Host(settings=node.host.settings, node="n2", run=node.run)).driver("data")
+    with pytest.raises(StorageError, match="node 'n1' mounts '/data'"):
+        other.activate()
+    other.accept_identity()
+    other.activate()
+    with pytest.raises(StorageError, match="is not mounted"):
+        node.driver.activate()
+
+
 def test_rotated_backup_share_needs_only_a_copy_of_the_marker(tmp_path):
     node = Node(tmp_path, "nfs", f"{KINDS['nfs'][0]}\n content backup")
     node.driver.activate()

@@ -16,7 +16,7 @@ from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.backends.files.mount_points import is_on_root_disk
 from quorate.storage.backends.files.write_probe import holds_disks, provider
-from quorate.storage.identity import guest_disks, records
+from quorate.storage.identity import guest_disks, own_mount, records
 from quorate.storage.identity.records import Identity, WrongStorageError
 from quorate.storage.names import StorageError
 from quorate.storage.stall import BackgroundSteps, StalledError
@@ -44,6 +44,23 @@ class Marker:
 
     def verify(self) -> None:
         """Raise WrongStorageError unless this is the known storage. Mark one that is not known yet."""
+        self._verify_marker()
+        if traits_of(self.storage.kind).is_share:
+            return
+        mount = own_mount.verify(self.host, self.name, self.storage)
+        if mount is not None and not self._has_former_name():
+            with suppress(StorageError):  # without quorum; the next activation tries again
+                own_mount.write(self.host, self.name, self.storage, mount)
+
+    def accept(self) -> None:
+        """Make what is there now the storage. Other copies of a share, with the old marker, stop counting."""
+        is_share = traits_of(self.storage.kind).is_share
+        if is_share or holds_disks(self.storage):
+            self._accept_marker()
+        if not is_share:
+            own_mount.accept(self.host, self.name, self.storage)
+
+    def _verify_marker(self) -> None:
         is_share = traits_of(self.storage.kind).is_share
         if not is_share and not holds_disks(self.storage):
             return  # backup disks may be rotated
@@ -56,7 +73,7 @@ class Marker:
             if is_share or self._expected_disks():
                 raise self._wrong(records.describe_missing_marker(self.name, self.storage, identity))
             with suppress(StorageError):  # without quorum, no guest can get a disk here either
-                records.forget(self.host.cfs, self.name, self.host.node)
+                records.forget(self.host.cfs, self.name, self.host.node, keep_mounts=True)
             identity = None
         if self._can_be_marked() and records.is_current(self.host.settings, self.name, self.storage):
             if identity is None and self._lacks_all_disks():
@@ -69,8 +86,7 @@ class Marker:
                 with suppress(OSError, StorageError):  # read-only or full; the next activation tries again
                     self._mark(identity)
 
-    def accept(self) -> None:
-        """Make what is there now the storage. Other copies of a share, with the old marker, stop counting."""
+    def _accept_marker(self) -> None:
         host, old = self.host, self.recorded()
         is_shared_directory = self.storage.shared and not traits_of(self.storage.kind).is_share
         if is_shared_directory and not self._can_be_marked():
@@ -86,7 +102,7 @@ class Marker:
                 self.discard(old)
                 return
         if is_shared_directory:
-            records.forget(host.cfs, self.name)
+            records.forget(host.cfs, self.name, keep_mounts=True)
         records.write(host.cfs, host.node, self.name, self.storage, Identity())
 
     def recorded(self) -> Identity | None:

@@ -11,10 +11,10 @@ from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage import space
 from quorate.storage.backends.files import write_probe
-from quorate.storage.identity import ceph_pool, records
+from quorate.storage.identity import ceph_pool, own_mount, records
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
-from quorate.storage.usage import Ask, CephPool, Directory, Status
+from quorate.storage.usage import Ask, CephPool, Directory, Status, read_mounts
 from quorate.storage.volumes import place_of
 
 
@@ -33,6 +33,7 @@ def verified(
     """
     result = {status.storage.name: status for status in statuses}
     markers, writes, wrong = dict[str, tuple[Question, str]](), dict[str, Question](), dict[str, str]()
+    mounted = {own_mount.ROOT, *read_mounts(settings)}
     for name, status in result.items():
         storage, place = storages[name], status.storage.place
         if isinstance(status.space, SpaceError):
@@ -40,6 +41,9 @@ def verified(
         with suppress(StorageError):  # /etc/pve is restarting
             if isinstance(place, CephPool) and (problem := ceph_pool.known_mismatch(settings, name, storage)):
                 wrong[name] = problem
+            mount = own_mount.read(settings, node, name, storage) if isinstance(place, Directory) else None
+            if mount is not None and mount.point not in mounted:
+                wrong[name] = own_mount.describe_missing(name, mount)
             has_disks = write_probe.holds_disks(storage)
             if not isinstance(place, Directory) or not (has_disks or place.share):
                 continue

@@ -66,12 +66,18 @@ def write_for_all_nodes(cfs: Cfs, name: str, storage: Storage, identity: Identit
             write(cfs, node.name, name, storage, identity)
 
 
-def forget(cfs: Cfs, name: str, node: str = "*") -> None:
+def forget(cfs: Cfs, name: str, node: str = "*", *, keep_mounts: bool = False) -> None:
     """Delete a storage's records, by default those of all nodes. Raises StorageError."""
     with raising(StorageError, CfsError, OSError):
-        for directory in (DIRECTORY, f"nodes/{node}/{DIRECTORY}"):
-            for path in cfs.root.glob(f"{directory}/{name}"):
+        patterns = [f"{DIRECTORY}/{name}", f"nodes/{node}/{DIRECTORY}/{name}"]
+        for pattern in patterns if keep_mounts else [*patterns, mount_path(node, name)]:
+            for path in cfs.root.glob(pattern):
                 cfs.remove(str(path.relative_to(cfs.root)))
+
+
+def mount_path(node: str, name: str) -> str:
+    """Return the path of a directory storage's `own_mount` record. No storage's name has an ``@``."""
+    return f"nodes/{node}/{DIRECTORY}/{name}@mount"
 
 
 def source(storage: Storage) -> str:

@@ -1,0 +1,92 @@
+"""Remembers which mount holds a directory storage, and refuses the directory while that mount is missing.
+
+Unlike the marker, this accepts any file system there, so that backup disks can be rotated.
+Functions raise StorageError or OSError.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from quorate.base.errors import raising
+from quorate.base.records import Record
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.config.storage import Storage
+from quorate.node.host import Host
+from quorate.storage.backends.files.write_probe import holds_disks
+from quorate.storage.identity import records
+from quorate.storage.names import StorageError
+from quorate.storage.usage import parse_mounts, read_mounts
+
+ROOT: Final = "/"
+
+
+class Mount(NamedTuple):
+    point: str
+    is_accepted: bool = False
+    """``pvesm accept`` has confirmed it."""
+
+
+def verify(host: Host, name: str, storage: Storage) -> Mount | None:
+    """Raise WrongStorageError if a mount is missing. Return the present mount if it has to be recorded."""
+    known, present = read(host.settings, host.node, name, storage), _present(host.settings, storage)
+    if known is not None and Path(present) in Path(known.point).parents:
+        raise _refusal(name, describe_missing(name, known))
+    # Beacons check the storages with disks, whose guests must keep running on a node that exports them
+    is_doubtful = present == ROOT and storage.shared and not holds_disks(storage)
+    if is_doubtful and not (known and known.is_accepted):
+        for node in sorted(path.name for path in host.cfs.root.glob("nodes/*")):
+            if (other := read(host.settings, node, name, storage)) and other.point != ROOT:
+                raise _refusal(
+                    name,
+                    f"it is shared and node '{node}' mounts '{other.point}', but here it is on the root disk:"
+                    f" mount it. If this node exports the directory, run 'pvesm accept {name}' here",
+                )
+    is_new = present != known.point if known else present != ROOT or storage.shared
+    return Mount(present) if is_new else None
+
+
+def accept(host: Host, name: str, storage: Storage) -> None:
+    write(host, name, storage, Mount(_present(host.settings, storage), is_accepted=True))
+
+
+def read(settings: Settings, node: str, name: str, storage: Storage) -> Mount | None:
+    """Return None if the node has no intact record for the storage's path."""
+    record = Record(settings.mountpoint / records.mount_path(node, name), StorageError)
+    values: dict[str, object] = record.read(dict, if_corrupt={}) or {}
+    point = values.get("mount")
+    if values.get("source") != storage.options.get("path") or not isinstance(point, str):
+        return None
+    return Mount(point, values.get("accepted") is True)
+
+
+def write(host: Host, name: str, storage: Storage, mount: Mount) -> None:
+    path = records.mount_path(host.node, name)
+    values = {"source": records.source(storage), "mount": mount.point, "accepted": mount.is_accepted}
+    with raising(StorageError, CfsError):
+        host.cfs.make_directory(path.rpartition("/")[0])
+        host.cfs.write(path, json.dumps(values).encode())
+
+
+def describe_missing(name: str, mount: Mount) -> str:
+    return (
+        f"'{mount.point}' is not mounted, so files would go to the file system below it: mount it."
+        f" If the mount was removed on purpose, run 'pvesm accept {name}'"
+    )
+
+
+def _present(settings: Settings, storage: Storage) -> str:
+    """Return the innermost mount point at or above the storage's directory."""
+    real, mounts = Path(os.path.realpath(settings.at(records.source(storage)))), read_mounts(settings)
+    with suppress(FileNotFoundError):  # a service's sandbox has mounts that other processes lack
+        mounts &= parse_mounts(settings.at("/proc/1/mounts").read_text("utf-8", "surrogateescape"))
+    return max((point for point in mounts if real.is_relative_to(settings.at(point))), key=len, default=ROOT)
+
+
+def _refusal(name: str, problem: str) -> records.WrongStorageError:
+    return records.WrongStorageError(f"unable to activate storage '{name}' - {problem}")
