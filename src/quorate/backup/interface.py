@@ -88,7 +88,7 @@ class Repository(Protocol):
     def label(self, name: str) -> str: ...
 
     def listing(self, kind: str | None = None, vmid: int | None = None) -> Listing:
-        """List the backups that count: complete, and not known to be damaged."""
+        """List the complete backups. Those that are known to be damaged are marked, or left out."""
 
     def creation_time(self, archive: ArchiveName) -> int: ...
 

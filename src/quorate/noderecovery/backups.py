@@ -8,6 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 from quorate.backup import sources
+from quorate.backup.archives.damage import damage_text, with_recorded_damage
 from quorate.backup.disaster.checks import GUEST_FAILURES, mapped_storage
 from quorate.backup.disaster.guest_types import TYPES, Restore
 from quorate.backup.errors import BackupError
@@ -37,10 +38,15 @@ from quorate.storage.storages import Storages
 class Backup(NamedTuple):
     store: AnyStore
     name: ArchiveName
+    is_damaged: bool = False
+
+    @property
+    def volid(self) -> str:
+        return self.store.label(self.name.name)
 
 
 def find_backups(host: Host, order: Order) -> dict[int, list[Source]]:
-    """Return each guest's newest backup, or the reason why it has none. Raises QuorateError."""
+    """Return each guest's newest intact backup, or the reason why it has none. Raises QuorateError."""
     search = _Search(host, order)
     return {vmid: list(search.sources(vmid)) for vmid in order.vmids}
 
@@ -48,9 +54,10 @@ def find_backups(host: Host, order: Order) -> dict[int, list[Source]]:
 def named_backup(host: Host, volid: str, kind: str, vmid: int) -> Backup:
     """Raises QuorateError."""
     store = _open_store(host, volid.partition(":")[0])
-    for name in store.listing(kind, vmid).archives:
+    listing = with_recorded_damage(host.cfs, store, store.listing(kind, vmid))
+    for name in listing.archives:
         if store.label(name.name) == volid:
-            return Backup(store, name)
+            return Backup(store, name, name.name in listing.damaged)
     raise BackupError(f"'{volid}' is not among the backups with the ID {vmid}")
 
 
@@ -58,7 +65,7 @@ def prepare_restore(
     host: Host, order: Order, kind: str, vmid: int, backup: Backup
 ) -> tuple[Restore, dict[str, str]]:
     """Also return the volumes that the backup contains, by key. Raises QuorateError, ValueError."""
-    stored = read_stored_config(archive := open_backup(*backup)).current
+    stored = read_stored_config(archive := open_backup(backup.store, backup.name)).current
     disks = attached_disks(stored.values)
     included = (each.key for each in sources.choose_volumes(kind, stored.values) if each.included)
     saved = {key: disks.get(key, "") for key in included}
@@ -143,11 +150,13 @@ class _Search:
                 found = [named_backup(host, self._order.archive, self._guests[vmid].kind, vmid)]
             else:
                 found = list(self._list(vmid))
-            if backup := max(found, key=lambda each: each.name.time, default=None):
-                source = self._dated(
-                    backup.store.label(backup.name.name), backup.store.creation_time(backup.name)
-                )
-                yield self._previewed(vmid, backup, source)
+            if backup := max(found, key=lambda each: (not each.is_damaged, each.name.time), default=None):
+                source = self._dated(backup.volid, backup.store.creation_time(backup.name))
+                if backup.is_damaged:
+                    raise BackupError(damage_text(backup.volid))
+                newer = [each.volid for each in found if each.name.time > backup.name.time]
+                warnings = [f"the newer backup '{volid}' is damaged" for volid in newer]
+                yield self._previewed(vmid, backup, replace(source, warnings=warnings))
         except GUEST_FAILURES as err:
             yield replace(source, unusable=str(err))
         status = read_status(host.cfs, vmid)
@@ -165,7 +174,8 @@ class _Search:
                 if name not in self._stores:
                     self._stores[name] = _open_store(self._host, name)
                 store = self._stores[name]
-                yield from (Backup(store, each) for each in own_backups(self._host, store, vmid))
+                own = own_backups(self._host, store, vmid)
+                yield from (Backup(store, each, each.name in own.damaged) for each in own.archives)
             except GUEST_FAILURES as err:
                 self._errors[name] = f"the backups on storage '{name}' are unknown: {err}"
 
@@ -184,10 +194,10 @@ class _Search:
         result = bounded(check, "its start check", GUEST_TIMEOUT)
         tied = GuestFacts(host).recovery_blocker(guest, file, host.node) or self._copy_among(targets, vmid)
         source = replace(source, blocker=tied or (result.reason if result.blockers else ""))
-        warnings = [*self._errors.values(), *result.notes]
+        warnings = [*source.warnings, *self._errors.values(), *result.notes]
         if result.unknown:
             warnings.append(f"its start is not checked: {result.unknown}")
-        if self._order.archive and backup.name not in own_backups(host, backup.store, vmid):
+        if self._order.archive and backup.name not in own_backups(host, backup.store, vmid).archives:
             warnings.append("the backup is not known to be of this guest")
         attached = read_status(host.cfs, vmid).attached or {}
         return with_losses(replace(source, warnings=warnings), original, saved, self._shared, attached)

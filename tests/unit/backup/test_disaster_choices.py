@@ -211,7 +211,18 @@ def test_recovery_continues_past_a_taken_id_and_a_damaged_archive(lost):
     assert "--exclude 100,300" in lost.recover(unconfirmed=True, fails=True)
     assert lost.world.config(100).read_text() == before
     damaged.write_bytes(intact)
+    damaged.with_name(f"{damaged.name}.damaged").unlink(missing_ok=True)
     assert "VM 301: already recovered" in lost.recover(unconfirmed=True, exclude="100")
+
+
+def test_recovery_passes_over_a_backup_that_is_known_to_be_damaged(lost):
+    older, newer = (lost.backup(300, "1", hour) for hour in (1, 2))
+    newer.with_name(f"{newer.name}.damaged").touch()
+    log = lost.recover(unconfirmed=True, dry_run=True)
+    assert f"restore nas:backup/{older.name}" in log
+    assert f"the newer backup 'nas:backup/{newer.name}' is damaged" in log
+    older.with_name(f"{older.name}.damaged").touch()
+    assert "is known to be damaged" in lost.recover(unconfirmed=True, dry_run=True, fails=True)
 
 
 def interrupt(lost, monkeypatch, owner, name):

@@ -45,6 +45,11 @@ def with_recorded_damage(cfs: Cfs, store: object, listing: Listing) -> Listing:
     return replace(listing, damaged=listing.damaged.union(*names))
 
 
+def damage_text(volid: str) -> str:
+    """Explain why a recovery refuses a backup."""
+    return f"the backup '{volid}' is known to be damaged: once it is repaired, verify it again"
+
+
 def _change(cfs: Cfs, path: Path, change: Callable[[list[str]], list[str]]) -> None:
     name = parse_archive_name(path.name)
     if name is not None and name.vmid is not None and name.vmid in cfs.guests():

@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.access.directory import directory_of
 from quorate.backup import sources
+from quorate.backup.archives.damage import damage_text
 from quorate.backup.disaster.guest_types import TYPES, Preview, Restore
 from quorate.backup.disaster.inventory import Inventory
 from quorate.backup.disaster.planner import Choice, Cluster, GuestBackup, missing_disks
@@ -136,6 +137,10 @@ class Checker:
             step.volid = progress.volid
             step.warnings += map(_lacking, progress.missing)
             return
+        if backup.is_damaged:
+            raise BackupError(damage_text(step.volid))
+        for volid in self._inventory.damaged_after(backup):
+            step.warnings.append(f"the newer backup '{volid}' is damaged")
         step.restore = restore = self._restore(backup)
         values, step.backups = restore.stored.values, self._inventory.backups_with(backup.vmid)
         step.name = guest_name(values)

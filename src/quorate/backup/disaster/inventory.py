@@ -14,6 +14,7 @@ from time import localtime, strftime
 from typing import Final
 
 from quorate.backup import cluster_config
+from quorate.backup.archives.damage import with_recorded_damage
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, read_stamps
 from quorate.backup.archives.reading import open_archive
@@ -58,7 +59,7 @@ class Inventory:
             items = list(_list_repository(self._target.repository))
         else:
             assert self._target.directory is not None
-            items = list(_list_directory(self._target.directory))
+            items = list(_list_directory(host, self._target.directory))
         self._all_backups = [each for each in items if isinstance(each, GuestBackup)]
         items = [each for each in items if until is None or self._is_saved_by(each, until)]
         self._items = sorted(items, key=lambda each: each.time, reverse=True)
@@ -113,6 +114,13 @@ class Inventory:
                 f" ignored: see 'pvesm list {self.storage} --origin 1'"
             )
 
+    def damaged_after(self, backup: GuestBackup) -> list[str]:
+        """Return the volume IDs of the same guest's newer backups that are damaged."""
+        own = (
+            each for each in self._items if isinstance(each, GuestBackup) and each.identity == backup.identity
+        )
+        return [self.volid(each.name) for each in own if each.is_damaged and each.time > backup.time]
+
     def zone_lead(self, cluster: Cluster) -> int:
         """Return the seconds by which the cluster's last backups may be named ahead of this node's clock."""
         since = self._host.clock.now() - MAX_ZONE_DIFFERENCE
@@ -157,6 +165,7 @@ class Inventory:
 
     def _newest(self, backups: Sequence[GuestBackup]) -> GuestBackup:
         """``backups``: one guest's, latest name first. The names may be from several time zones."""
+        backups = [each for each in backups if not each.is_damaged] or backups
         latest = backups[0].time
         close = [each for each in backups if latest - each.time <= MAX_ZONE_DIFFERENCE]
         return max(close, key=lambda each: self._dated(each, latest).started) if close[1:] else close[0]
@@ -181,20 +190,27 @@ class Inventory:
 
 
 def _list_repository(repository: Repository) -> Iterator[GuestBackup | ConfigDump]:
-    times = repository.start_times()
+    times, damaged = repository.start_times(), repository.listing().damaged
     stamps = repository.stamps(name.name for name in times)
     for name, time in times.items():
         if name.vmid and name.kind in DIRECTORIES:
             cluster, guest = stamps[name.name] or Stamp()
             identity = guest if _ID.fullmatch(guest) else ""
             yield GuestBackup(
-                name=name.name, kind=name.kind, vmid=name.vmid, time=time, cluster=cluster, identity=identity
+                name=name.name,
+                kind=name.kind,
+                vmid=name.vmid,
+                time=time,
+                cluster=cluster,
+                identity=identity,
+                is_damaged=name.name in damaged,
             )
     yield from repository.config_dumps()
 
 
-def _list_directory(directory: BackupDirectory) -> Iterator[GuestBackup | ConfigDump]:
-    archives = directory.listing().archives
+def _list_directory(host: Host, directory: BackupDirectory) -> Iterator[GuestBackup | ConfigDump]:
+    listing = with_recorded_damage(host.cfs, directory, directory.listing())
+    archives = listing.archives
     stamps = read_stamps(directory, [each.name for each in archives])
     for each in archives:
         if each.vmid and each.started and each.kind in DIRECTORIES:
@@ -206,6 +222,7 @@ def _list_directory(directory: BackupDirectory) -> Iterator[GuestBackup | Config
                 time=each.time,
                 cluster=cluster,
                 identity=identity,
+                is_damaged=each.name in listing.damaged,
             )
     top = directory.path / cluster_config.DIRECTORY
 

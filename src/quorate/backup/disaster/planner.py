@@ -29,6 +29,7 @@ class GuestBackup:
     cluster: str = ""
     identity: str = ""
     """Like ``cluster``, empty if the origin is unknown."""
+    is_damaged: bool = False
 
     @property
     def started(self) -> int:

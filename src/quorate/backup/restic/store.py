@@ -44,7 +44,9 @@ class RepositoryStore:
             and kind in (None, name.kind)
             and vmid in (None, name.vmid)
         }
-        return Listing([*found], frozenset(each.name for each in found.values() if each.protected))
+        protected = frozenset(each.name for each in found.values() if each.protected)
+        damaged = read_state(self.repository.host.cfs, self.storage).damaged
+        return Listing([*found], protected, frozenset(damaged))
 
     def creation_time(self, archive: ArchiveName) -> int:
         return archive.time

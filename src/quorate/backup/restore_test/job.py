@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorate.backup.archives.damage import with_recorded_damage
+from quorate.backup.archives.directory import Listing
 from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.backup.errors import BackupError
 from quorate.backup.options import Options, job_target
@@ -47,7 +49,7 @@ def run_job(host: Host, job: Job, guests: Sequence[int]) -> None:
 
 def counts_for_guest(host: Host, store: Store, name: ArchiveName) -> bool:
     """Return whether a backup is the present guest's own, and not older than the last one tested there."""
-    if name.vmid is None or name not in own_backups(host, store, name.vmid):
+    if name.vmid is None or name not in own_backups(host, store, name.vmid).archives:
         return False
     return name.time >= _last_test(host, name.vmid, target_of(store.label(name.name))).backup_time
 
@@ -59,7 +61,7 @@ def _last_test(host: Host, vmid: int, target: str) -> RestoreResult:
 def _newest(host: Host, job: Job, vmid: int) -> Request | None:
     """List the storage again for each guest: a backup may have pruned what was the newest."""
     store = open_target(host, Options.load(host.settings, job.options)).store
-    if store is None or not (own := own_backups(host, store, vmid)):
+    if store is None or not (own := own_backups(host, store, vmid).archives):
         return None
     name = max(own, key=lambda each: each.time)
     return Request(
@@ -72,11 +74,13 @@ def _newest(host: Host, job: Job, vmid: int) -> Request | None:
     )
 
 
-def own_backups(host: Host, store: Store, vmid: int) -> Sequence[ArchiveName]:
+def own_backups(host: Host, store: Store, vmid: int) -> Listing:
+    """List the present guest's backups, with all damage that is known."""
     guest, origin = host.cfs.guests_fresh().get(vmid), read_origin(host.cfs, vmid)
     if guest is None or origin is None:
-        return []
-    return own_archives(origin, store, store.listing(guest.kind, vmid)).archives
+        return Listing([], frozenset())
+    listing = own_archives(origin, store, store.listing(guest.kind, vmid))
+    return with_recorded_damage(host.cfs, store, listing)
 
 
 def open_backup(store: AnyStore, name: ArchiveName) -> AnyBackup:
