@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import gzip
-import os
 import re
 import shlex
 from collections.abc import Callable, Sequence
@@ -50,11 +49,6 @@ def install(node: Node) -> None:
     node.run(["sh", "-ec", _INSTALL], input=base64.b64encode(gzip.compress(firmware())).decode())
 
 
-def is_confinement_tested() -> bool:
-    """Return whether the tests' VMs run confined. Their ``args`` name paths, so enabling it is not enough."""
-    return bool(os.environ.get("QUORATE_TEST_CONFINED"))
-
-
 class CheckingVM:
     """One VM that may run on any of ``nodes``. It uses the disks virtio0 to virtio2 and ignores others."""
 
@@ -75,8 +69,6 @@ class CheckingVM:
         cpu = {"cpu": "host"} if self.kvm else {"kvm": 0}
         config = {"memory": 32, **cpu, "vga": "none", "args": self.arguments(pace), **options}
         node.run(["qm", "create", str(self.vmid), *(f"--{key}={value}" for key, value in config.items())])
-        if is_confinement_tested():
-            node.run(["qm", "confinement", "set", str(self.vmid), "on"])
 
     def start(self, node: Node) -> None:
         """Boot the VM and wait until it works. It continues from the last step on its disks."""

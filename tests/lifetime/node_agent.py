@@ -203,9 +203,9 @@ def write(vmid, key, number):
             return False
         if is_vm(vmid):
             process = Path("/proc", text_of(f"/run/qemu-server/{vmid}.pid").strip())
-            if (PVE / "confinement/enabled").exists() and not _uid(process):
+            if not _uid(process):
                 sys.exit(f"VM {vmid} runs as root")
-            seen = Path(f"{process}/root{SCRATCH}") if _uid(process) else SCRATCH
+            seen = Path(f"{process}/root{SCRATCH}")
             seen.write_bytes(block(serial))
             seen.chmod(0o644)
             for request in (f"write -s {SCRATCH} {offset} {BLOCK}", "flush"):

@@ -117,7 +117,6 @@ def main(argv=None):
             options.kernel,
             release=options.release,
             ceph=options.ceph,
-            confined=options.confined,
             pbs=options.pbs,
             clone=options.source.resolve(),
         )

@@ -98,7 +98,7 @@ def free(node, storage):
 
 
 @contextmanager
-def prepared_lab(kernel, *, ceph=False, confined=False, pbs=False, **options):
+def prepared_lab(kernel, *, ceph=False, pbs=False, **options):
     """Yield a cluster of three nodes with the storages of `STORAGES`, which survive power cuts."""
     with ExitStack() as stack:
         directory = Path(
@@ -144,8 +144,6 @@ def prepared_lab(kernel, *, ceph=False, confined=False, pbs=False, **options):
             )
         else:
             sh(lab.nodes[0], _ADD_REPOSITORY)
-        if confined:
-            sh(lab.nodes[0], "qm confinement enable")
         add_fence_devices(lab.record, lab.nodes[0])
         yield lab
 

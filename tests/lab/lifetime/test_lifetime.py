@@ -213,7 +213,7 @@ def test_confined_vms_break_no_rule(setup):
         assert not player.failed
 
     kernel, steps = ("uml", EMULATED_STEPS) if setup == "uml" else ("shared", STEPS if FRESH else STEPS // 2)
-    found = violations(kernel, seed_of_run(4), steps=steps, ceph=setup == "ceph", confined=True, first=first)
+    found = violations(kernel, seed_of_run(4), steps=steps, ceph=setup == "ceph", first=first)
     assert found == []
 
 

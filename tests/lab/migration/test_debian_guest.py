@@ -1,4 +1,4 @@
-"""A Debian guest under KVM, set up as docs/guide/vms.md describes, loses no flushed write.
+"""A confined Debian guest under KVM, set up as docs/guide/vms.md describes, loses no flushed write.
 
 The nodes are emulated machines with KVM inside. Link 0 carries the cluster, link 1 the guest's bridge.
 """
@@ -19,6 +19,7 @@ from lab.guests.debian_guest import ensure_debian_guest
 from lab.node import Node
 from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
+from tests.lab.vms.support_confined import assert_confined
 from tests.lab.vms.support_debian import STALL_SECONDS, DiskCopy, Observer, follow, observed_workload
 from tests.lab.vms.support_debian_workload import (
     BLOCK,
@@ -34,6 +35,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
 VMID = "100"
 NAME, USER, ADDRESS = "web", "admin", "10.77.1.100"
+NEW_DISK = "/dev/sdb"
+VHOST_LIMIT = "/sys/module/vhost/parameters/max_mem_regions"
 EXCHANGE = "/mnt/exchange"
 FULL_PASS = MEMORY_PAGES // PAGES_PER_ROUND
 """Rounds in which the guest verifies its whole memory buffer."""
@@ -78,7 +81,7 @@ def guest(laboratories: Laboratories, tmp_path_factory: pytest.TempPathFactory) 
     ensure_debian_guest()
     directory = tmp_path_factory.mktemp("exchange")
     with laboratories.cluster(
-        nodes=2, links=2, cluster_links=1, token=None, kernel="qemu", memory=2048
+        nodes=2, links=2, cluster_links=1, token=None, kernel="qemu", memory=3072
     ) as lab:
         guest = Guest(lab, directory)
         for node in lab.nodes:
@@ -93,12 +96,35 @@ def test_online_migration_there_and_back_keeps_connection_and_flushed_blocks(gue
     boot(guest)
     with observed_workload(guest.lab, guest.ssh) as observer:
         observer.wait_for_rounds(RING_BLOCKS)
+        hot_plug(guest)
         migrate(first, second, observer)
+        assert inside(second, f"dd if={NEW_DISK} bs=4k count=1 iflag=direct status=none | head -c3") == NAME
+        run(second, f"qm set {VMID} --delete scsi1")
+        run(second, f"qm set {VMID} --delete unused0")
         migrate(second, first, observer)
         stop(guest, observer)
     disk = DiskCopy(fetch_disk(guest))
     verify(disk, observer.acknowledged)
     assert_verifier_detects_lost_writes(disk, observer.acknowledged)
+
+
+def test_vm_on_huge_pages_takes_memory_and_nics_and_hibernates(guest: Guest) -> None:
+    """The firmware is guest enough for this."""
+    node, vmid = guest.home, "101"
+    hardware = "--cpu qemu64 --kvm 1 --vga none --numa 1 --hotplug memory,network --freeze 1"
+    run(node, f"qm create {vmid} {hardware} --memory 1024 --hugepages 2 --net0 virtio,bridge=vmbr0,queues=4")
+    run(node, f"qm start {vmid}")
+    run(node, f"qm set {vmid} --memory 1536 --net1 virtio,bridge=vmbr0,queues=4")
+    assert_confined(node, vmid)
+    process = f"/proc/{node.read_file(f'/run/qemu-server/{vmid}.pid').strip()}"
+    assert node.run(["ls", "-l", f"{process}/fd"]).stdout.count("/dev/vhost-net") == 8
+    assert node.read_file(f"{process}/root{VHOST_LIMIT}") == node.read_file(VHOST_LIMIT)
+    assert f"HugetlbPages: {1536 << 10} kB" in " ".join(node.read_file(f"{process}/status").split())
+    run(node, f"qm suspend {vmid} --todisk 1")
+    run(node, f"qm start {vmid}")
+    assert_confined(node, vmid)
+    run(node, f"qm stop {vmid}")
+    run(node, f"qm destroy {vmid}")
 
 
 def test_disk_move_and_frozen_snapshot_keep_flushed_blocks(guest: Guest) -> None:
@@ -165,8 +191,36 @@ def boot(guest: Guest) -> None:
     assert json.loads(run(guest.home, f"qm guest cmd {VMID} get-host-name")) == {"host-name": NAME}
 
 
+def inside(node: Node, script: str) -> str:
+    """Run a script as root in the guest."""
+    argv = ["qm", "guest", "exec", VMID, "--timeout", "0", "--", "sh", "-ec", script]
+    done = json.loads(node.run(argv, timeout=STALL_SECONDS).stdout)
+    assert done["exitcode"] == 0, done
+    return done.get("out-data", "")
+
+
+def hot_plug(guest: Guest) -> None:
+    """Add a disk and a NIC, and have the guest use both."""
+    run(
+        guest.home,
+        f"qm set {VMID} --scsi1 local:0.001,format=qcow2 --net1 virtio,bridge=vmbr0,queues=4",
+    )
+    script = f"""until test -b {NEW_DISK} && ip link set eth1 up; do sleep 1; done
+    echo {NAME} | dd of={NEW_DISK} conv=fsync status=none"""
+    inside(guest.home, script)
+    assert uses_vhost(guest.home, "net1")
+
+
+def uses_vhost(node: Node, nic: str) -> bool:
+    query = f"info virtio-status /machine/peripheral/{nic}/virtio-backend\n"
+    status = node.run(["qm", "monitor", VMID], input=query, timeout=STALL_SECONDS).stdout
+    return "vhost_started: true" in " ".join(status.split())
+
+
 def assert_runs_under_kvm(node: Node) -> None:
-    """Also checks that the guest agent responds on this node, with the address from cloud-init."""
+    """Also checks its confinement, and that the guest agent responds with the address from cloud-init."""
+    assert_confined(node, VMID)
+    assert uses_vhost(node, "net0")
     monitor = node.run(["qm", "monitor", VMID], input="info kvm\ninfo status\n", timeout=STALL_SECONDS).stdout
     assert "kvm support: enabled" in monitor
     assert "VM status: running" in monitor

@@ -7,6 +7,7 @@ import pytest
 from lab import wait_for
 from lab.guests.checking_vm import PYTHON
 from tests.lab.guide import PAGES, perform_and_count, read_guide
+from tests.lab.vms.support_confined import assert_confined
 
 PROBE = r"""
 import ctypes, json, os, signal, socket, sys
@@ -72,7 +73,6 @@ def start(lab):
     def start(vmid, *options):
         vmids.append(str(vmid))
         node.run(["qm", "create", str(vmid), *VM, *options])
-        node.run(["qm", "confinement", "set", str(vmid), "on"])
         node.run(["qm", "start", str(vmid)])
         return int(node.read_file(f"/run/qemu-server/{vmid}.pid"))
 
@@ -99,17 +99,7 @@ def test_confined_process_reaches_nothing_of_the_node_or_other_vms(lab, start, a
     assert any("pvedaemon" in name for name in as_root)
     assert [name for name, works in as_root.items() if not works and not name.startswith("write")] == []
     assert [name for name, works in confined.items() if works] == ["/var/run/qmeventd.sock"]
-    # The kernel's io_uring workers run no code of the process, and each request with its submitter's rights
-    script = (
-        f"grep -hE '^(Uid|CapPrm|Seccomp|NoNewPrivs):' $(grep -L '^Name:.iou-wrk' /proc/{pid}/task/*/status)"
-    )
-    threads = node.run(["sh", "-c", script])
-    assert {" ".join(line.split()) for line in threads.stdout.splitlines()} == {
-        "Uid:" + " 1900000200" * 4,
-        "CapPrm: 0000000000000000",
-        "NoNewPrivs: 1",
-        "Seccomp: 2",
-    }
+    assert_confined(node, 200)
     opened = node.run(
         ["find", f"/proc/{pid}/fd/", "-mindepth", "1", "(", "-xtype", "d", "-o", "-lname", "/etc/*", ")"]
     )
@@ -137,7 +127,7 @@ def test_confinement_guide(lab, record_property):
     for node in lab.nodes:  # neither a link to the node's key, nor the migration's own
         assert node.run(["ls", "/run/qemu-server/tls"]).stdout == ""
     assert "confined: 1" in lab.nodes[0].run(["qm", "status", "100", "--verbose"]).stdout
-    lab.nodes[0].run(["sh", "-ec", "qm stop 100; qm confinement disable"])
+    lab.nodes[0].run(["sh", "-ec", "qm stop 100"])
 
 
 def test_import_is_parsed_without_root_network_or_files(lab):

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from lab.guests.checking_vm import is_confinement_tested
 from lab.waiting import wait_for
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.qmp.monitor import human_command, state_of
@@ -54,8 +53,6 @@ class VirtualMachine:
         args = f"-boot menu=off -trace runstate_set -D {TRACE}"
         options = {"memory": "16", "kvm": "0", "vga": "none", "balloon": "0", "args": args}
         self.api("POST", "/nodes/n1/qemu", vmid=str(VMID), virtio0="disks:0.01,format=qcow2", **options)
-        if is_confinement_tested():
-            self.call("PUT", "confinement", mode="on")
         Path("/run/boot").write_bytes(BOOT_SECTOR)
         write = ["qemu-io", "-c", "write -s /run/boot 0 512", self.disk_path()]
         subprocess.run(write, check=True, capture_output=True)

@@ -23,11 +23,8 @@ pytestmark = pytest.mark.real
 
 
 @pytest.fixture(autouse=True)
-def enabled(vm, monkeypatch):
+def fresh_guest_list(monkeypatch):
     monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
-    vm.call("PUT", "config", args="-boot menu=off")
-    vm.call("PUT", "confinement", mode="auto")
-    vm.api("PUT", "/cluster/confinement", enabled="1")
 
 
 def open_images(vm):
@@ -135,11 +132,54 @@ def test_user_id_of_a_container_is_not_used(vm):
     assert "/etc/subuid" in policy.reason_for_root(vm.host, VMID, {})
 
 
-def test_drive_that_needs_root_stays_pending(vm):
+def test_drive_that_needs_root_stays_pending_and_the_call_fails(vm):
     vm.enter("running")
-    vm.call("PUT", "config", virtio1="disks:0.001,snapshot=1")
+    with pytest.raises(ApiError) as refused:
+        vm.call("PUT", "config", virtio1="disks:0.001,snapshot=1")
+    assert refused.value.status == 400
+    assert "runs confined" in refused.value.errors["virtio1"]
     assert "virtio1" not in vm.config.current.values
     assert [each["key"] for each in vm.call("GET", "pending") if "pending" in each] == ["virtio1"]
+
+
+def test_file_of_the_node_is_plugged_in(vm):
+    Path("/run/extra.raw").write_bytes(bytes(1 << 20))
+    vm.call("PUT", "config", scsihw="virtio-scsi-pci")
+    vm.enter("running")
+    vm.call("PUT", "config", scsi1="/run/extra.raw,format=raw")
+    human_command(vm.host.settings, VMID, 'qemu-io drive-scsi1 "write -P 7 0 4k"')
+    assert Path("/run/extra.raw").read_bytes()[0] == 7
+    assert vm.call("GET", "confinement") == {"mode": "auto", "running": "confined", "next-start": "confined"}
+
+
+def test_first_image_of_a_vm_that_started_without_one_is_locked(vm, qemu_release):
+    path = vm.disk_path()
+    vm.call("PUT", "config", delete="virtio0")
+    vm.enter("prelaunch")
+    vm.call("PUT", "config", virtio0=vm.config.current.values["unused0"])
+    second = subprocess.run(
+        ["qemu-io", "-c", "write 0 4k", path], capture_output=True, text=True, check=False
+    )
+    assert 'Failed to get "write" lock' in second.stderr
+
+
+def test_modules_that_an_update_has_saved_can_be_loaded(vm):
+    """Where /run is noexec, the package mounts the directory on itself, and then allows execution."""
+    subprocess.run(["sh", "-ec", "mount --make-shared /run; mount -o remount,noexec /run"], check=True)
+    vm.enter("prelaunch")
+    script = """mkdir -m 755 /run/qemu/old; cd /run/qemu; touch old/block-rbd.so
+    mount --bind old old; mount -o remount,bind,exec old"""
+    subprocess.run(["sh", "-ec", script], check=True)
+    flags = os.statvfs(f"/proc/{vm.pid}/root/run/qemu/old/block-rbd.so").f_flag
+    assert flags & (os.ST_NOEXEC | os.ST_RDONLY) == os.ST_RDONLY
+
+
+def test_process_can_read_the_limit_of_vhost(vm):
+    name = "/sys/module/vhost/parameters/max_mem_regions"
+    vm.host.settings.at(name).parent.mkdir(parents=True)
+    vm.host.settings.at(name).write_text("509\n")
+    vm.enter("prelaunch")
+    assert Path(f"/proc/{vm.pid}/root{name}").read_text() == "509\n"
 
 
 def test_unknown_set_is_an_error(vm):

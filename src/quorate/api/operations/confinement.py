@@ -16,7 +16,7 @@ from quorate.schema import ROOT_ONLY, Boolean, Check, Context, Object, Operation
 
 
 def _cluster(ctx: Context) -> dict[str, int]:
-    return {"enabled": int(host_of(ctx).cfs.exists(policy.ENABLED))}
+    return {"enabled": int(policy.is_enabled(host_of(ctx).cfs))}
 
 
 def _switch(ctx: Context, enabled: bool) -> None:
@@ -48,7 +48,7 @@ def _set_mode(ctx: Context, node: str, vmid: str, mode: str) -> None:
 
 _ENABLED: Final = Boolean(description="Confine each VM that does not need root, from its next start.")
 _MODE: Final = String(
-    description="'auto' follows the cluster's setting. 'on' confines the VM even if it seems to need root.",
+    description="'auto' follows the cluster's setting. 'on' confines the VM even if it may need root.",
     enum=tuple(mode.value for mode in policy.Mode),
 )
 

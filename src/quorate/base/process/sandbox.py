@@ -22,6 +22,7 @@ NETWORK: Final = 0x40000000
 KILL_TIMEOUT: Final = 10.0
 
 _BIND: Final = 0x1000
+_PRIVATE: Final = 0x40000
 _RECURSIVE_SLAVE: Final = 0x4000 | 0x80000
 _REMOUNT_RESTRICTED: Final = _BIND | 0x20 | 0x1 | 0x2 | 0x4
 """Read-only, nosuid, nodev."""
@@ -48,9 +49,16 @@ def enter_namespaces(root: Path, shared: Iterable[str], kinds: int = MOUNTS) -> 
     call_libc("unshare", kinds)
     call_libc("mount", None, b"/", None, ctypes.c_ulong(_RECURSIVE_SLAVE), None)
     for name in shared:
-        target = os.fsencode(root / name)
-        call_libc("mount", os.fsencode(f"/{name}"), target, None, ctypes.c_ulong(_BIND), None)
-        call_libc("mount", None, target, None, ctypes.c_ulong(_REMOUNT_RESTRICTED), None)
+        _mount_read_only(root, name)
+
+
+def share_programs(root: Path, name: str) -> None:
+    """After `enter_namespaces`: mount a directory read-only, with the right to execute its files.
+
+    The node's later mounts below it stay invisible: they would keep the ``noexec`` that they begin with.
+    """
+    _mount_read_only(root, name)
+    call_libc("mount", None, os.fsencode(root / name), None, ctypes.c_ulong(_PRIVATE), None)
 
 
 def create_devices(directory: Path, devices: Mapping[str, Path], uid: int) -> None:
@@ -89,6 +97,12 @@ def remove_root(root: Path, shared: Iterable[str], uid: int) -> None:
         for path in (Path(directory, name) for name in (*files, *names)):
             path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
     root.rmdir()
+
+
+def _mount_read_only(root: Path, name: str) -> None:
+    target = os.fsencode(root / name)
+    call_libc("mount", os.fsencode(f"/{name}"), target, None, ctypes.c_ulong(_BIND), None)
+    call_libc("mount", None, target, None, ctypes.c_ulong(_REMOUNT_RESTRICTED), None)
 
 
 def _is_inside(process: Path, root: Path, uid: int) -> bool:

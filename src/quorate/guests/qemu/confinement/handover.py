@@ -100,7 +100,11 @@ class Handover:
             Path(given["filename"]).write_bytes(b"")
             return {**given, "filename": self._provide(given["filename"], os.O_WRONLY)}
         if command == "netdev_add" and given["type"] == "tap":
-            return tap_by_descriptors(given, self._pass)
+            options = tap_by_descriptors(given, self._pass)
+            self._jail.copy_vhost_limit()
+            return options
+        if command == "object-add" and "mem-path" in given:
+            return _anonymous_huge_pages(given)
         if command == "nbd-server-start" and given["addr"]["type"] == "unix":
             self._listen(Path(given["addr"]["data"]["path"]))
             return {**given, "addr": {"type": "fd", "data": {"str": "server"}}}
@@ -180,3 +184,10 @@ class Handover:
             with suppress(self._refused):  # a killed task had only recorded it
                 self._channel("remove-fd", {"fdset-id": number})
             self._sets.forget(number)
+
+
+def _anonymous_huge_pages(backend: Arguments) -> Arguments:
+    """Take the pages without a file in hugetlbfs. A migration knows the memory only by the backend's ID."""
+    options = {name: value for name, value in backend.items() if name != "mem-path"}
+    size = os.statvfs(backend["mem-path"]).f_bsize
+    return {**options, "qom-type": "memory-backend-memfd", "hugetlb": True, "hugetlbsize": size}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import resource
 import shutil
 import stat
 from collections.abc import Iterator, Sequence
@@ -23,6 +24,12 @@ GID: Final = FIRST_UID
 """Of all confined VMs. It grants only qmeventd's socket."""
 
 _SHARED: Final = ("usr/lib", "usr/share")
+_SAVED_MODULES: Final = "run/qemu"
+"""Where an update of QEMU's package keeps the modules that running processes may still load."""
+_DEVICES: Final = {"null": Path("/dev/null")}
+"""QEMU tests on /dev/null whether files can be locked. If that fails, it never locks an image."""
+_VHOST_LIMIT: Final = "sys/module/vhost/parameters/max_mem_regions"
+"""QEMU reads it whenever memory is added, and otherwise assumes 64."""
 _COPIED: Final = ("etc/localtime", "etc/resolv.conf", "etc/hosts")
 """For a clock in local time, a NIC without a bridge, and the names of Ceph's monitors."""
 
@@ -39,22 +46,33 @@ class Jail:
         self.directory.mkdir(mode=0o700)
         self.sets.mkdir()
         sandbox.create_root(self.root, _SHARED)
-        sandbox.make_directories(self.root, ("usr/bin", "etc", "var", "run"))  # ROMs are found by bin/..
+        # ROMs are found by bin/..
+        sandbox.make_directories(self.root, ("usr/bin", "dev", "etc", "var", _SAVED_MODULES))
+        with suppress(FileExistsError):
+            (modules := Path("/", _SAVED_MODULES)).mkdir()
+            modules.chmod(0o755)
         (self.root / "var/run").symlink_to("/run")
         for name in _COPIED:
-            with suppress(FileNotFoundError):
-                shutil.copyfile(f"/{name}", self.root / name)
-                (self.root / name).chmod(0o644)
+            self._copy(Path("/", name), name)
         self.link_event_socket()
 
     def enter(self) -> None:
         """Call this in the child that becomes QEMU, which changes its root itself."""
         sandbox.enter_namespaces(self.root, _SHARED)
+        sandbox.share_programs(self.root, _SAVED_MODULES)
+        sandbox.create_devices(self.root / "dev", _DEVICES, self.uid)
+        # Each file takes up to three descriptors, and QEMU 7.2 closes none of a set while its guest is paused
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+
+    def copy_vhost_limit(self) -> None:
+        """Call this after /dev/vhost-net was opened, which loads the kernel's module."""
+        self._copy(self._settings.at(f"/{_VHOST_LIMIT}"), _VHOST_LIMIT)
 
     def record_start(self, pid: int, argv: Sequence[str]) -> None:
         """The process can change its command line, and the PID file that it has open."""
         self._files.write(f"{CONFINED}/argv", json.dumps(argv))
         self._files.write("pid", f"{pid}\n")
+        self.copy_vhost_limit()
 
     def link_event_socket(self) -> None:
         """QEMU connects to it again after qmeventd was restarted."""
@@ -95,9 +113,15 @@ class Jail:
     def remove(self) -> None:
         """Also kill the processes that QEMU has left: the next VM with this ID gets their UID."""
         if self.root.exists():
-            sandbox.remove_root(self.root, _SHARED, self.uid)
+            sandbox.remove_root(self.root, (*_SHARED, _SAVED_MODULES), self.uid)
         with suppress(FileNotFoundError):
             shutil.rmtree(self.directory)
+
+    def _copy(self, source: Path, name: str) -> None:
+        if source.exists():
+            sandbox.make_directories(self.root, [str(Path(name).parent)])
+            (self.root / name).write_bytes(source.read_bytes())
+            (self.root / name).chmod(0o644)
 
     def _inside(self, path: Path) -> Path:
         name = path.relative_to("/")

@@ -6,12 +6,14 @@ import pwd
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from enum import StrEnum
+from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.config.guest import is_true
-from quorate.guests.qemu.config.drives import DISKS, EMPTY, Drive, drive_of
+from quorate.guests.qemu.config.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of
+from quorate.guests.qemu.confinement.arguments import need_of_arguments
 from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.run.runtime import FIRST_TPM_UID, FIRST_UID
 from quorate.node.host import Host
@@ -22,9 +24,11 @@ from quorate.storage.references import FORMATS, foreign_reference, is_exposed
 from quorate.storage.storages import Storages
 
 DIRECTORY: Final = "confinement"
+DISABLED: Final = f"{DIRECTORY}/disabled"
+"""Exists if the cluster's VMs run as root."""
 ENABLED: Final = f"{DIRECTORY}/enabled"
-"""Exists if VMs are confined unless they need root."""
-NOT_ENABLED: Final = "confinement is not enabled in this cluster"
+"""Nodes of 0.5 confine VMs only if this exists. It overrides `DISABLED`, which they do not remove."""
+NOT_ENABLED: Final = "confinement is disabled in this cluster"
 SWITCHED_OFF: Final = "confinement is switched off for this VM"
 
 
@@ -48,12 +52,18 @@ def set_mode(cfs: Cfs, vmid: int, mode: Mode) -> None:
 
 def set_enabled(cfs: Cfs, *, enabled: bool) -> None:
     """Raises CfsError."""
+    _store(cfs, DISABLED, None if enabled else b"")
     _store(cfs, ENABLED, b"" if enabled else None)
+
+
+def is_enabled(cfs: Cfs) -> bool:
+    """Return the cluster's setting. Raises CfsError."""
+    return not cfs.exists(DISABLED) or cfs.exists(ENABLED)
 
 
 def is_wanted(cfs: Cfs, vmid: int) -> bool:
     """Return whether the VM is confined at least if it does not need root. Raises CfsError."""
-    return (mode := mode_of(cfs, vmid)) is Mode.ON or (mode is Mode.AUTO and cfs.exists(ENABLED))
+    return (mode := mode_of(cfs, vmid)) is Mode.ON or (mode is Mode.AUTO and is_enabled(cfs))
 
 
 def reason_for_root(host: Host, vmid: int, conf: Mapping[str, str]) -> str | None:
@@ -61,12 +71,12 @@ def reason_for_root(host: Host, vmid: int, conf: Mapping[str, str]) -> str | Non
     mode = mode_of(host.cfs, vmid)
     if mode is Mode.OFF:
         return SWITCHED_OFF
-    if mode is Mode.AUTO and not host.cfs.exists(ENABLED):
+    if mode is Mode.AUTO and not is_enabled(host.cfs):
         return NOT_ENABLED
     for first in (FIRST_UID, FIRST_TPM_UID) if tpm.KEY in conf else (FIRST_UID,):
         if owner := _owner_of_uid(host.settings, first + vmid):
             return f"its user ID {first + vmid} belongs to {owner}"
-    return None if mode is Mode.ON else "; ".join(_needs(host, conf)) or None
+    return "; ".join(_needs(host, conf, is_forced=mode is Mode.ON)) or None
 
 
 def refusal(host: Host, conf: Mapping[str, str], *, is_confined: bool) -> str | None:
@@ -83,41 +93,42 @@ def refusal(host: Host, conf: Mapping[str, str], *, is_confined: bool) -> str | 
     return None
 
 
-def need_of_option(host: Host, key: str, value: str) -> str | None:
-    """Return why an option needs a QEMU that stays root. Raises StorageError, OSError, ValueError."""
+def need_of_option(host: Host, key: str, value: str, *, is_forced: bool = False) -> str | None:
+    """Return why an option needs a QEMU that stays root. Raises StorageError, OSError, ValueError.
+
+    ``is_forced``: the VM has the mode ``on``, so only what is certain to fail without root counts.
+    """
     if key in DISKS and key != tpm.KEY:
-        return _need_of_drive(host, drive_of(key, value))
+        return _need_of_drive(host, drive_of(key, value), is_forced=is_forced)
     if key.startswith("hostpci"):
         return "passes a PCI device through"
+    if is_forced:
+        return None
     if key.startswith("usb") and properties(value, "host").get("host", "").lower() != "spice":
         return "passes a USB device through, which QEMU opens again whenever it is plugged in"
     if key == "vga" and properties(value, "type").get("type") == "virtio-gl":
         return "uses the node's GPU"
-    if key == "args" and "/" in value:
-        return "names a path"
-    return None
+    return need_of_arguments(value) if key == "args" else None
 
 
-def hotplug_obstacle(host: Host, key: str, value: str, conf: Mapping[str, str]) -> str | None:
+def hotplug_obstacle(host: Host, key: str, value: str) -> str | None:
     """Return why a confined process cannot take a change. Raises what `need_of_option` does."""
-    if key == "memory" and "hugepages" in conf:
-        return "needs huge pages"
     if key in DISKS and is_true(drive_of(key, value).options.get("snapshot")):
         return "needs a temporary file"
     return need_of_option(host, key, value)
 
 
-def _needs(host: Host, conf: Mapping[str, str]) -> Iterator[str]:
+def _needs(host: Host, conf: Mapping[str, str], *, is_forced: bool) -> Iterator[str]:
     for key, value in sorted(conf.items()):
-        if need := need_of_option(host, key, value):
+        if need := need_of_option(host, key, value, is_forced=is_forced):
             yield f"'{key}' {need}"
 
 
-def _need_of_drive(host: Host, drive: Drive) -> str | None:
-    if drive.file == EMPTY:
+def _need_of_drive(host: Host, drive: Drive, *, is_forced: bool) -> str | None:
+    if drive.file in (EMPTY, HOST_DRIVE):
         return None
     if drive.volume is None or (name := drive.volume_name) is None:
-        return "is a device or file of the node, not a volume"
+        return _need_of_path(drive, is_forced=is_forced)
     location = Storages(host).location(drive.volume)
     if isinstance(location, RbdImage):
         from quorate.guests.qemu.confinement.ceph import need_of_image
@@ -125,7 +136,7 @@ def _need_of_drive(host: Host, drive: Drive) -> str | None:
         with suppress(VolumeMissingError):  # a cloud-init drive that the start creates
             return need_of_image(host, location, name.owner)
         return None
-    if drive.format not in FORMATS:
+    if drive.format not in FORMATS or is_forced:
         return None
     if not isinstance(location, File):
         return f"is a {drive.format} image on a block device"
@@ -135,6 +146,19 @@ def _need_of_drive(host: Host, drive: Drive) -> str | None:
         if reference := foreign_reference(location.path, drive.format, name.base):
             return f"refers to another file ({reference})"
     return None
+
+
+def _need_of_path(drive: Drive, *, is_forced: bool) -> str | None:
+    path = Path(drive.file)
+    is_generic = drive.file.startswith("/dev/sg") or path.is_char_device()
+    if is_generic or (drive.file.startswith("/dev/") and is_true(drive.options.get("scsiblock"))):
+        return "passes SCSI commands through"  # the kernel refuses UNMAP and reservations to other users
+    if is_forced:
+        return None
+    if not path.is_absolute():
+        return "is neither a volume nor a path"
+    # Nothing records that such a header cannot be trusted any more
+    return None if drive.format == "raw" else f"is a {drive.format} image outside the storages"
 
 
 def _owner_of_uid(settings: Settings, uid: int) -> str | None:

@@ -24,7 +24,7 @@ from quorate.guests.qemu.hotplug.describing import describer
 from quorate.guests.qemu.hotplug.engine import RUNNING, Journal, StepError
 from quorate.guests.qemu.hotplug.journal import write_journal
 from quorate.guests.qemu.hotplug.parts import BOOT_INDEX, Hardware, Kind, Name, Part
-from quorate.guests.qemu.hotplug.plan import Conf, DeferredError, Describe, Step
+from quorate.guests.qemu.hotplug.plan import Conf, Describe, Step
 from quorate.guests.qemu.passthrough.selection import select_usb
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
@@ -86,9 +86,9 @@ class Process:
     def check(self, key: str, value: str) -> None:
         with _clean_failure(GuestError, OSError):
             if is_confined(self._host.settings, self._vmid) and (
-                obstacle := hotplug_obstacle(self._host, key, value, self._current)
+                obstacle := hotplug_obstacle(self._host, key, value)
             ):
-                raise DeferredError(f"it {obstacle}, and the VM runs confined")
+                raise StepError(f"it {obstacle}, and the VM runs confined: apply it with 'qm reboot'")
             if key in NICS:
                 check_taps(self._host, self._vmid, {key: value})
             elif key in DRIVES and (volume := Drive.parse(value).volume):

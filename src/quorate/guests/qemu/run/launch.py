@@ -129,7 +129,7 @@ def _start(
     usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * taps
     usual *= PINNING_FACTOR if offered.devices.pci else 1
     words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
-    with raising(GuestError, CfsError, StorageError, OSError):
+    with raising(GuestError, CfsError, StorageError, OSError, ValueError):
         reason = reason_for_root(host, vmid, conf) or plan.needs_root
     if reason not in (None, NOT_ENABLED):
         host.out.line(f"QEMU runs as root: {reason}")
