@@ -86,6 +86,11 @@ class Schedule:
                 return min(steady, found or steady)
         return found
 
+    def second_after(self, after: float) -> int | None:
+        """Return when a job whose last result is from ``after`` has missed a whole interval, if ever."""
+        first = self.next_after(after)
+        return None if first is None else self.next_after(first)
+
     def _search(self, last: int, zone: tzinfo | None) -> int | None:
         wall: datetime | None = _wall_clock(last, zone)
         while wall is not None and (wall := self._next_wall_clock(wall + _SECOND)) is not None:

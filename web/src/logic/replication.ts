@@ -10,15 +10,18 @@ interface Job {
 interface Status {
   pid?: number;
   error?: string;
+  overdue?: unknown;
+  fail_count?: number;
   last_sync: number;
   next_sync: number;
 }
 
-export type JobState = "removing" | "running" | "disabled" | "unknown" | "failed" | "waiting" | "ok";
+export type JobState = "removing" | "running" | "disabled" | "unknown" | "failed" | "overdue" | "waiting" | "ok";
 
 /** `status` is missing while the guest's node does not answer. */
 export function stateOf(job: Job, status: Status | undefined): JobState {
   if (job.remove_job) return "removing";
+  if (status?.overdue && (status.pid || !status.fail_count)) return "overdue";
   if (status?.pid) return "running";
   if (job.disable) return "disabled";
   if (!status) return "unknown";

@@ -124,6 +124,7 @@ const COLUMNS: Column<Row>[] = [
 const LABELS = {
   ok: <Label status="success" isCompact>OK</Label>,
   failed: <Label status="danger" isCompact>failed</Label>,
+  overdue: <Label status="danger" isCompact>overdue</Label>,
   removing: <Label status="warning" isCompact>being removed</Label>,
   running: <Label color="blue" isCompact>running</Label>,
   waiting: <Label color="grey" isCompact>not run yet</Label>,

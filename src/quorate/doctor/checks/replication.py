@@ -6,7 +6,6 @@ import shlex
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Final
 
 from quorate.config.replication import FILE, file_problems
 from quorate.doctor.advice import Destructive, manual
@@ -18,7 +17,7 @@ from quorate.guests.core.replicas.lost_writes import LostDisk, list_lost
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.core.volumes.ownership import older_finder
-from quorate.guests.replication.status import JobStatus, read_status
+from quorate.guests.replication.status import JobStatus, read_status, why_overdue
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
@@ -26,9 +25,6 @@ from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
 from quorate.storage.replicas.alterations import find_alteration
 from quorate.storage.storages import Storages
 from quorate.storage.traits import traits_of
-
-OVERDUE: Final = 3600
-"""Seconds. A due job may have to wait for the first copy of another."""
 
 
 def check_replication(host: Host) -> list[Trouble]:
@@ -153,7 +149,7 @@ def _expiry_text(host: Host, volid: str) -> str:
 
 def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
     job, state, now = status.job, status.state, host.clock.now()
-    replica, due = read_replica(host.cfs, job), max(status.next_sync, state.last_try)
+    replica = read_replica(host.cfs, job)
     copy = f"its replica is {plan.age_text(now - replica.time)} old" if replica else "it has no replica"
     if replica and state.pid is None and (hold := read_risk(host.cfs, job.guest, replica, now).hold):
         evidence = f"job {job.id}: {hold.partition(';')[0]}"
@@ -191,7 +187,8 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
             (f"pvesr update {job.id} --schedule '*/15'",),
             f"guest/{job.guest}",
         )
-    elif state.last_try and state.pid is None and status.next_sync and due < now - OVERDUE:
-        evidence = f"job {job.id} has been due for {plan.age_text(now - due)}, and {copy}"
-        commands = ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")
-        yield Trouble(Kind.REPLICA_OUTDATED, evidence, commands, f"guest/{job.guest}")
+    elif overdue := why_overdue(host, status):
+        commands = (f"pvesr log {job.id}",)
+        if state.pid is None:
+            commands += ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")
+        yield Trouble(Kind.REPLICA_OUTDATED, f"job {job.id} is {overdue}", commands, f"guest/{job.guest}")

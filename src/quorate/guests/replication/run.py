@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import secrets
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
@@ -70,6 +72,16 @@ FAILURES: Final = (
 """What a run can raise without being a bug."""
 MAX_ERROR: Final = 2000
 """Characters of an error that the state file keeps; the log has all of it."""
+LOGIN_DELAYS: Final = (1, 2, 4, 8, 16)
+"""Seconds, on average, before a run is repeated because the target's sshd has dropped a login.
+
+It does so at random once ten logins are in progress (``MaxStartups``), as when many jobs are due together.
+"""
+_DROPPED_LOGIN: Final = re.compile(r"kex_exchange_identification|Connection (closed|reset) by \S+ port \d+")
+
+
+class _DroppedLoginError(ReplicationError):
+    """The attempt does not count, and another one follows."""
 
 
 class Runner:
@@ -94,6 +106,16 @@ class Runner:
 
         Raises ReplicationError, which the state records as a failure unless it is a BusyError.
         """
+        for delay in LOGIN_DELAYS:
+            with suppress(_DroppedLoginError):
+                self._run(job, log, compare, iteration, may_repeat=True)
+                return
+            self._host.clock.sleep(delay * secrets.SystemRandom().uniform(0.5, 1.5))
+        self._run(job, log, compare, iteration, may_repeat=False)
+
+    def _run(
+        self, job: Job, log: Callable[[str], None] | None, compare: bool, iteration: int, *, may_repeat: bool
+    ) -> None:
         settings, clock = self._host.settings, self._host.clock
         self._check_unlocked(job)
         with raising(BusyError, CfsError):
@@ -103,23 +125,23 @@ class Runner:
         started, begin = int(clock.now()), clock.monotonic()
         host = replace(self._host, out=JobLog(settings, job.id, log))
         pid, ptime = os.getpid(), process_start_time(os.getpid())
-        state = update_state(
-            settings,
-            job,
-            lambda old: replace(
-                old,
-                last_try=started,
-                last_iteration=iteration or started,
-                last_node=host.node,
-                pid=pid,
-                ptime=ptime,
-                layout=None if config is None else layout_of(config),
-                config=None if config is None else digest_of(host.node, config),
-            ),
-        )
         self._freezes = []
         host.out.line("start replication job")
         try:
+            state = update_state(
+                settings,
+                job,
+                lambda old: replace(
+                    old,
+                    last_try=started,
+                    last_iteration=iteration or started,
+                    last_node=host.node,
+                    pid=pid,
+                    ptime=ptime,
+                    layout=None if config is None else layout_of(config),
+                    config=None if config is None else digest_of(host.node, config),
+                ),
+            )
             if job.remove_job:
                 self._remove(host, job, state)
                 return
@@ -130,6 +152,9 @@ class Runner:
                 self._sessions.forget_address(job.target)
             text = str(err).strip() or "interrupted"
             host.out.line(f"end replication job with error: {text}")
+            if may_repeat and isinstance(err, FAILURES) and _DROPPED_LOGIN.search(text):
+                self._finish(job, begin, text, counts=False)
+                raise _DroppedLoginError from err
             self._finish(
                 job, begin, text, counts=isinstance(err, FAILURES) and not isinstance(err, BusyError)
             )

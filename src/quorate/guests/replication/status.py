@@ -7,13 +7,13 @@ from dataclasses import replace
 
 from quorate.base.dataclass import dataclass
 from quorate.config.guest import path_of
-from quorate.config.replication import Job
+from quorate.config.replication import FILE, Job
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.entries import layout_of
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.guests.core.replicas.marks import last_change
 from quorate.guests.core.replicas.plan import JobState
-from quorate.guests.core.replicas.records import read_recorded
+from quorate.guests.core.replicas.records import read_recorded, read_replica
 from quorate.guests.core.replicas.snapshots.marker import marked_guests
 from quorate.guests.core.replicas.state import States
 from quorate.node.host import Host
@@ -55,6 +55,24 @@ def read_status(host: Host, guest: int | None = None) -> list[JobStatus]:
             state, due = replace(state, error=problem), plan.NEVER
         statuses.append(JobStatus(job=job, state=state, next_sync=due, needs_repair=stored != job))
     return statuses
+
+
+def why_overdue(host: Host, status: JobStatus) -> str | None:
+    """Compare the replica's age with the schedule, since a failure may not be on record. Raises CfsError."""
+    job, state, now = status.job, status.state, host.clock.now()
+    if job.disable or job.remove_job or plan.has_ended(job, now):
+        return None
+    is_running = state.pid is not None
+    if (replica := read_replica(host.cfs, job)) is not None:
+        if not plan.is_overdue(job, replica.time, now, is_running=is_running):
+            return None
+        running = f", and its run began {plan.age_text(now - state.last_try)} ago" * is_running
+        return f"overdue: its replica is {plan.age_text(now - replica.time)} old{running}"
+    try:
+        since = state.last_try or (host.cfs.root / FILE).stat().st_mtime
+    except FileNotFoundError:
+        return None
+    return "overdue: it has no replica" if not is_running and now > since + plan.MAX_WAIT else None
 
 
 def needs_tidying(host: Host, statuses: list[JobStatus]) -> bool:

@@ -131,6 +131,12 @@ def run_worker(host: Host, job_id: str) -> None:
             host.clock.sleep(WORKER_POLL if was_busy else WORKER_POLL / 4)
 
 
+def record_stall(host: Host, job: Job, timeout: float) -> None:
+    """Record and report a run whose process is about to be killed. Raises what `run.FAILURES` lists."""
+    state = update_state(host.settings, job, lambda old: plan.after_stall(old, timeout))
+    _report(host, job, state.error or "", notify=True)
+
+
 def is_due(status: JobStatus, now: float) -> bool:
     return plan.is_active(status.job) and plan.NEVER < status.next_sync <= now
 

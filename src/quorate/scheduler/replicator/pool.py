@@ -47,6 +47,10 @@ class Pool:
         self._workers: list[_Worker] = []
         self._exiting: list[int] = []
 
+    @property
+    def busy_pids(self) -> list[int]:
+        return [worker.pid for worker in self._workers if worker.task is not None]
+
     def start(self, task: Task) -> None:
         """Prefer a worker that is connected to the target, then the oldest, so that spare ones expire."""
         idle = [worker for worker in self._workers if worker.task is None]

@@ -8,11 +8,13 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import signal
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
 from quorate.base.failures import Failures
+from quorate.base.process.blocked import BlockedProcesses
 from quorate.cfs.client import CfsError
 from quorate.config.replication import FILE
 from quorate.guests.core.replicas import plan
@@ -28,10 +30,11 @@ from quorate.guests.replication.unchanged.source import (
     record_confirmations,
 )
 from quorate.guests.workflows.registry import import_types
-from quorate.guests.workflows.replication import is_due, run_if_due, tidy
+from quorate.guests.workflows.replication import is_due, record_stall, run_if_due, tidy
 from quorate.node.host import Host
 from quorate.scheduler.replicator.dispatch import Dispatcher, Due, Lane, Task
 from quorate.scheduler.replicator.pool import Pool, Result
+from quorate.storage.stall import STALL_TIMEOUT
 
 _log = logging.getLogger(__name__)
 
@@ -83,6 +86,7 @@ class Service:
         self._has_work = True
         self._confirmed: dict[str, Confirmation] = {}
         self._record_at = 0.0
+        self._blocked = BlockedProcesses(STALL_TIMEOUT)
 
     def step(self, *, is_wanted: bool = True) -> bool:
         """Start what is due and wait for the next event; return False when the service should exit."""
@@ -139,6 +143,7 @@ class Service:
             return
         time.tzset()
         self._config, self._polled, statuses = config, monotonic, read_status(host)
+        self._kill_blocked(statuses)
         # A process that runs a job by hand, or for an earlier service, holds the guest's lock
         due = [status for status in statuses if is_due(status, now) and status.state.pid is None]
         may_confirm = bool(due) and are_confirmations_read(host.cfs)
@@ -148,6 +153,16 @@ class Service:
         planned = [each.next_sync for each in statuses if plan.is_active(each.job) and each.next_sync]
         self._next_due = min((moment for moment in planned if moment > now), default=float("inf"))
         self._has_work = any(moment < now + IDLE_SECONDS for moment in planned)
+
+    def _kill_blocked(self, statuses: list[JobStatus]) -> None:
+        """End the workers, and the runs of other processes, that make no progress."""
+        runs = {status.state.pid: status.job for status in statuses if status.state.pid is not None}
+        for pid in self._blocked.expired([*runs, *self._pool.busy_pids], self._host.clock.monotonic()):
+            if pid in runs:
+                with suppress(*FAILURES):  # the job is overdue in any case
+                    record_stall(self._host, runs[pid], STALL_TIMEOUT)
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
 
     def _describe(self, status: JobStatus, now: float, may_confirm: bool) -> Due:
         job, state = status.job, status.state

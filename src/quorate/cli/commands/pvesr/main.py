@@ -178,7 +178,8 @@ def _status(host: Host, params: Params) -> None:
     print(row("JobID", "Enabled", "Target", "LastSync", "NextSync", "Duration", "FailCount", "State"))
     for job in jobs:
         due = 0 if job.get("disable") and "remove_job" not in job else job["next_sync"]
-        state = "SYNCING" if "pid" in job else " ".join(job.get("error", "OK").splitlines())
+        is_syncing = "pid" in job and not job.get("overdue")
+        state = "SYNCING" if is_syncing else " ".join(job.get("error", "OK").splitlines())
         print(
             row(
                 job["id"],

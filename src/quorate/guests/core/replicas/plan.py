@@ -24,6 +24,10 @@ REPAIR_DELAY: Final = 10
 BLOCKED_SHOWN: Final = 60
 BLOCKED_FAILS: Final = 600
 """Seconds after which a lock shows in the job's state, and counts as a failure."""
+LATE_SECONDS: Final = 60
+"""Added to two intervals before a replica counts as overdue."""
+MAX_WAIT: Final = 3600
+"""Seconds that a due job may wait for other jobs, whatever its interval."""
 DAY: Final = 86400
 COMPARE_INTERVAL: Final = 30 * DAY
 """Dirty bitmaps miss writes by other programs, so the content is compared this often."""
@@ -135,6 +139,23 @@ def after_confirmation(state: JobState, started: int) -> JobState:
 def deadline(job: Job, due: int) -> int:
     """Return when a job that is due will have missed a whole interval."""
     return (None if schedule_problem(job) else parse_schedule(job.schedule).next_after(due)) or due
+
+
+def is_overdue(job: Job, replicated: int, now: float, *, is_running: bool = True) -> bool:
+    """Return whether the schedule should have renewed a replica from that time, whatever the job's state."""
+    if schedule_problem(job):
+        return True
+    schedule = parse_schedule(job.schedule)
+    if (first := schedule.next_after(replicated)) is None:
+        return True
+    missed = (schedule.second_after(replicated) or first) + LATE_SECONDS
+    return now > (missed if is_running else min(missed, first + MAX_WAIT))
+
+
+def after_stall(state: JobState, timeout: float) -> JobState:
+    """Return the state of a run whose process was blocked for so long, and has been killed."""
+    error = f"the run made no progress for {age_text(timeout)} and was killed: check the storage"
+    return replace(state, pid=None, ptime=None, fail_count=state.fail_count + 1, error=error)
 
 
 def _next_retry(job: Job, state: JobState) -> int:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import select
+import termios
 from contextlib import suppress
 from typing import Final
 
@@ -45,11 +47,17 @@ class Channel:
             if rest:
                 self._wait(self._sink, select.POLLOUT)
 
+    def _unread(self) -> bytes:
+        """Return a value that changes when input arrives."""
+        return fcntl.ioctl(self._source, termios.FIONREAD, bytes(4))
+
     def _wait(self, fd: int, event: int) -> None:
         poll = select.poll()
         poll.register(fd, event)
-        deadline = self.clock.monotonic() + self.timeout
+        deadline, unread = self.clock.monotonic() + self.timeout, self._unread()
         while not poll.poll(POLL_MILLISECONDS):
+            if (now_unread := self._unread()) != unread:  # the other side is too busy to read, but alive
+                deadline, unread = self.clock.monotonic() + self.timeout, now_unread
             if self.clock.monotonic() >= deadline:
                 raise TimeoutError(f"no response for {self.timeout:g} s")
             self.clock.sleep(0)  # where a migration notices a request to stop

@@ -18,7 +18,7 @@ from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.write_tracking.bitmaps import store_of, tracking
 from quorate.guests.replication.bitmaps import sender
 from quorate.guests.replication.bitmaps.receiver import free_replicas
-from quorate.guests.replication.bitmaps.remote import RESPONSE_TIMEOUT, RemoteTarget
+from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.bitmaps.source import VmSource
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record
@@ -65,7 +65,7 @@ class BitmapMethod:
         with self._connected(run.vmid, run.peer) as target:
             target.log, target.throttle = run.log, Throttle(run.rate).wait
             target.withdraw = lambda volids: withdraw_volumes(self._host.cfs, run.vmid, volids, run.peer.node)
-            target.channel.timeout = timeout or RESPONSE_TIMEOUT
+            target.channel.timeout = timeout or target.run_timeout
             source = self._source(run, self._reporter(run, target), is_paused=is_paused)
             if isinstance(source, VmSource) and not (run.compare or self._is_migrating):
                 source.target_states = lambda: target.states

@@ -10,17 +10,19 @@ from typing import Any, Final
 
 from quorate.base.process.commands import CommandError, start
 from quorate.guests.core.replicas.method import Peer, ReplicationError
-from quorate.guests.replication.bitmaps import wire
+from quorate.guests.replication.bitmaps import heartbeat, wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.node.host import Host
 from quorate.storage.replicas.clusters import Ranges, decode_ranges, encode_ranges
 from quorate.storage.replicas.record import States, decode_states, encode_states
-from quorate.storage.stall import has_exited, kill_process
+from quorate.storage.stall import STALL_TIMEOUT, has_exited, kill_process
 
 GREETING_TIMEOUT: Final = 60.0
 RESPONSE_TIMEOUT: Final = 3600.0
-"""Seconds; applying a journal takes its time. SSH notices a dead node, and the target a dead storage."""
+"""Seconds that a target without heartbeats may be silent: applying a journal takes its time."""
+HEARTBEAT_TIMEOUT: Final = STALL_TIMEOUT + 2 * heartbeat.INTERVAL
+"""The same with them. The first one may take two intervals."""
 CONFIRM_TIMEOUT: Final = 60.0
 EXIT_TIMEOUT: Final = 5.0
 MAX_NOISE: Final = 1 << 16
@@ -42,7 +44,7 @@ class RemoteTarget:
         self.throttle: Callable[[int], None] = lambda _: None
         self.withdraw: Callable[[list[str]], None] = lambda _: None
         """Told of the volumes that the target lacks, or has only in part."""
-        self.is_migrating = False
+        self.is_migrating = self._has_heartbeats = False
         self.states: Mapping[str, States] = {}
         """The result of the last `prepare`."""
         with ExitStack() as stack:
@@ -61,6 +63,11 @@ class RemoteTarget:
             self._greet()
             self.channel.timeout = RESPONSE_TIMEOUT
             self._resources = stack.pop_all()
+
+    @property
+    def run_timeout(self) -> float:
+        """Return the seconds of silence after which a run fails."""
+        return HEARTBEAT_TIMEOUT if self._has_heartbeats and not self.is_migrating else RESPONSE_TIMEOUT
 
     def is_alive(self) -> bool:
         return self._process.poll() is None
@@ -170,6 +177,7 @@ class RemoteTarget:
                 if len(seen) > MAX_NOISE:
                     raise ValueError("its shell prints too much at its start")
                 seen += self.channel.read(1)
+        self._has_heartbeats = wire.HEARTBEATS in seen
         if (version := seen.partition(wire.GREETING)[2].strip()) != str(wire.VERSION).encode():
             raise ReplicationError(
                 f"node '{self.peer.node}' speaks version {version.decode(errors='replace')} of the"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
@@ -24,6 +25,7 @@ from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
+from quorate.guests.replication.bitmaps.heartbeat import Heartbeat
 from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.guests.replication.unchanged.claims import Claim
@@ -55,10 +57,14 @@ def serve(host: Host, vmid: int) -> int:
     channel = Channel(0, sink, host.clock, SILENCE_TIMEOUT)
     session = _Session(host, vmid, channel)
     try:
-        channel.write(wire.GREETING + f"{wire.VERSION}\n".encode())
+        channel.write(wire.HEARTBEATS + wire.GREETING + f"{wire.VERSION}\n".encode())
+        (heartbeat := Heartbeat(session.report_busy)).start()
         try:
             while True:
-                session.handle(*wire.decode_message(channel.read))
+                heartbeat.request = None
+                fields, payload = wire.decode_message(channel.read)
+                heartbeat.request = fields
+                session.handle(fields, payload)
         except (StorageError, GuestError, CfsError) as err:
             problem = str(err) + session.withdraw_if_torn()
         except (ValueError, KeyError, TypeError, AttributeError) as err:
@@ -66,7 +72,7 @@ def serve(host: Host, vmid: int) -> int:
         finally:
             with suppress(StorageError):
                 session.end_run()
-        channel.write(wire.encode_message({"error": problem}))
+        session.report_error(problem)
     except (EOFError, TimeoutError, BrokenPipeError):
         return 0
     return 1
@@ -75,7 +81,7 @@ def serve(host: Host, vmid: int) -> int:
 class _Session:
     def __init__(self, host: Host, vmid: int, channel: Channel) -> None:
         self._host, self._vmid, self._channel = host, vmid, channel
-        self._resources = ExitStack()
+        self._resources, self._writing = ExitStack(), threading.Lock()
         self._receiver: Receiver | None = None
         self._store: Store | None = None
         self._source, self._is_migrating = "", False
@@ -123,6 +129,14 @@ class _Session:
                 pass
             case request:
                 raise ValueError(f"unknown request '{request}'")
+
+    def report_busy(self) -> None:
+        """A migration has timeouts of its own, which this must not extend."""
+        if not self._is_migrating:
+            self._log("still working")
+
+    def report_error(self, problem: str) -> None:
+        self._respond({"error": problem})
 
     def end_run(self) -> None:
         self._receiver = None
@@ -251,7 +265,8 @@ class _Session:
             yield
 
     def _respond(self, fields: Mapping[str, object], payload: bytes = b"") -> None:
-        self._channel.write(wire.encode_message(fields, payload))
+        with self._writing:
+            self._channel.write(wire.encode_message(fields, payload))
 
     def _log(self, text: str) -> None:
         self._respond({"log": text})

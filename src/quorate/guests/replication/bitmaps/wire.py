@@ -14,6 +14,8 @@ from typing import Any, Final
 VERSION: Final = 1
 GREETING: Final = b"quorate replica receiver "
 """Followed by the version and a newline. A shell's start-up files may print something before it."""
+HEARTBEATS: Final = b"sends heartbeats\n"
+"""Precedes the greeting of a target that logs a line every minute of a long request. 0.5 does not."""
 MAX_FIELDS: Final = 256 << 20
 """Lists of clusters take up to 2 MB for each volume and state."""
 MAX_PAYLOAD: Final = 1 << 20

@@ -22,9 +22,9 @@ from quorate.guests.core.replicas.jobs import find_job
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.state import States
 from quorate.guests.replication.job_log import log_path
-from quorate.guests.replication.status import read_status
+from quorate.guests.replication.status import read_status, why_overdue
 from quorate.node.host import Host
-from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String
+from quorate.schema import All, ApiError, Array, Boolean, Context, Integer, Number, Object, Operation, String
 
 DEFAULT_LINES: Final = 50
 
@@ -37,7 +37,7 @@ def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, o
         job, state = status.job, status.state
         is_known = job.id in values and job.guest in guests  # unless it was created just now
         if is_known and guest in (None, str(job.guest)) and caller.may(f"/vms/{job.guest}", "VM.Audit"):
-            replica = read_replica(host.cfs, job)
+            replica, overdue = read_replica(host.cfs, job), why_overdue(host, status)
             entry = {
                 **values[job.id],
                 "target": job.target,
@@ -48,6 +48,8 @@ def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, o
                 "replica_time": replica.time if replica else None,
                 **{key: getattr(state, key) for key in _STATE},
                 "last_sync": state.current_at,
+                "error": state.error or overdue,
+                "overdue": 1 if overdue else None,
             }
             entries.append({key: value for key, value in entry.items() if value is not None})
     return entries
@@ -103,7 +105,7 @@ _STATE: Final = {
     ),
     "last_try": Integer(description="Start of the last run or confirmation; 0 if none.", unit="epoch"),
     "fail_count": Integer(description="Failed runs since the last successful one."),
-    "error": String(description="Error of the last run.", optional=True),
+    "error": String(description="Error of the last run, or why the job is overdue.", optional=True),
     "duration": Number(description="Duration of the last run in seconds.", unit="seconds", optional=True),
     "freeze": Number(
         description="Seconds for which the last run froze the container.", unit="seconds", optional=True
@@ -118,6 +120,7 @@ _JOB: Final = Object(
         "schedule": String(description="When the job runs."),
         "vmtype": String(description="Type of the guest.", enum=("qemu", "lxc")),
         "next_sync": Integer(description="Next run, in the past if it is due; 0 for none.", unit="epoch"),
+        "overdue": Boolean(description="The replica is older than the schedule allows.", optional=True),
         **_STATE,
     }
 )
