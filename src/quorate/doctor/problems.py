@@ -126,6 +126,11 @@ class Kind(Enum):
         "a node is offline",
         "The cluster works without it, but tolerates fewer failures. Its guests without HA stay down.",
     )
+    GUESTS_STRANDED = (
+        _ERROR,
+        "guests belong to a node that is not in the cluster",
+        "Their node was removed or renamed. The cluster cannot start them, and does not back them up.",
+    )
     QDEVICE_SILENT = (
         _WARNING,
         "the QDevice gives no vote",
@@ -567,8 +572,8 @@ class Kind(Enum):
     )
     REPLICA_OUTDATED = (
         _WARNING,
-        "a replica is no longer updated",
-        "HA would still recover the guest from it, with the data of that time.",
+        "a replica is behind its schedule",
+        "A failover would lose all that the guest has written since, or wait until you accept that loss.",
     )
     REPLICA_MISSING = (
         _WARNING,

@@ -184,3 +184,19 @@ def test_guide_and_web_interface(lab, allow_warnings, tmp_path):
         expect(admin.page.get_by_role("dialog")).to_contain_text("2 of 3 guest(s)", timeout=180_000)
     list(perform(lab, read_guide(PAGES / "dead-node.md")))
     assert sh(n2, f"head -n1 {DISK(101)}") == "data\n"
+
+
+def test_guests_of_a_removed_node_are_reported_and_recovered(new_cluster, allow_warnings):
+    allow_warnings(WARNINGS)
+    lab = new_cluster(nodes=3, token=None)
+    n1, n2, n3 = lab.nodes
+    sh(n3, f"qm create 100 {VM} --scsi0 local:0.001 --onboot 1; echo data | dd of={DISK(100)} conv=notrunc")
+    sh(n3, "pvesr create-local-job 100-0 n2")
+    wait_for_replica(n3, 100, n2)
+    kill_n3(lab)
+    assert "pvecm node recover n3" in sh(n1, "pvecm delnode n3 --cleanup 2>&1")
+    doctor = ["pvecm", "doctor"]
+    assert "pvecm node recover n3 --dry-run" in n1.run(doctor, check=False, timeout=300).stdout
+    assert "VM 100: running on n2" in sh(n1, RECOVER)
+    assert sh(n2, f"head -n1 {DISK(100)}") == "data\n"
+    assert "n3 is not a member, but has" not in n1.run(doctor, check=False, timeout=300).stdout

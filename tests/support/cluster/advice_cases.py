@@ -304,6 +304,7 @@ TYPED_ELSEWHERE = {
     "lab/api/test_directory_guide.py": "REALM_INSECURE",
     "lab/backup_server/test_server_faults.py": "BACKUP_DAMAGED",
     "lab/cluster/test_qdevice.py": "QDEVICE_SILENT",
+    "lab/ha/test_node_recovery.py": "GUESTS_STRANDED",
     "lab/ha/test_merge_finding.py": "CONFIG_DROPPED CONFIG_REPLACED",
     "lab/cluster/test_config_history.py": "GUEST_VANISHED HISTORY_FAILING",
     "lab/migration/test_proxmox_master.py": "HA_MOVE_FAILING",

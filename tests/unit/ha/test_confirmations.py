@@ -9,6 +9,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.lease import LockIdentity
 from quorate.corosync.partition import Partition
 from quorate.corosync.votequorum import Flag
+from quorate.doctor.checks.removed_nodes import check_removed_nodes
 from quorate.ha.fencing import confirm, confirmations, powered_off, read_trust, votes
 from quorate.ha.fencing.errors import FenceError
 from quorate.ha.view_reader import ViewReader
@@ -122,3 +123,15 @@ def test_view_has_the_nodes_that_a_drain_has_closed(world, monkeypatch, record, 
     for reader in ("_owners", "_versions"):
         monkeypatch.setattr(ViewReader, reader, lambda _: {})
     assert ViewReader(world.host).read().drained == ({world.host.node} if is_drained else set())
+
+
+def test_guests_of_a_removed_node_are_reported_and_can_be_recovered(world):
+    vmlist = {"version": 1, "ids": {"100": {"node": "n3", "type": "qemu", "version": 1}}}
+    (world.cfs.root / ".vmlist").write_text(json.dumps(vmlist))
+    (trouble,) = check_removed_nodes(world.host)
+    assert (trouble.subject, trouble.evidence) == ("node/n3", "n3 is not a member, but has 1 guest(s): 100")
+    assert trouble.commands[0].endswith("pvecm node recover n3 --dry-run")
+    confirm.confirm_off(world.host, "n3", "root@pam")
+    assert powered_off(world.cfs) == {"n3"}
+    with pytest.raises(FenceError, match="no such node 'n4'"):
+        confirm.confirm_off(world.host, "n4", "root@pam")

@@ -32,6 +32,7 @@ from quorate.doctor.checks.partial_facts import by_rules
 from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.pool_limits import check_pool_limits
 from quorate.doctor.checks.realms import check_realms
+from quorate.doctor.checks.removed_nodes import check_removed_nodes
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.served_certificate import check_served_certificate
@@ -102,6 +103,7 @@ CHECKS: Final = (
         timeout=MEMBERS_SECONDS,
         interval=REGULAR,
     ),
+    Check("the guests of removed nodes", check_removed_nodes, interval=QUICK),
     Check("the daemons of HA and replication", check_needed_daemons, interval=QUICK),
     Check(
         "HA",

@@ -31,7 +31,7 @@ def require_confirmable(host: Host, node: str) -> None:
     A node that was removed from the cluster counts as long as it has guests.
     """
     is_member = node == host.node or node in host.cfs.members().nodes
-    if not is_member and all(guest.node != node for guest in host.cfs.guests_fresh().values()):
+    if not is_member and all(guest.node != node for guest in host.cfs.guests().values()):
         raise FenceError(f"no such node '{node}'")
     _require_absent(host.cfs, node)
 

@@ -217,5 +217,6 @@ def test_handwritten_password_is_reported_and_moved_by_the_next_change(api):
     ("node", "message"), [("n1", "is a member"), ("n2", "is a member"), ("n9", "no such")]
 )
 def test_confirm_off_is_refused(api, node, message):
+    (api.settings.mountpoint / ".vmlist").write_text("{}")
     with pytest.raises(ApiError, match=message):
         api("POST", f"{PATH}/confirm-off", node=node)
