@@ -7,6 +7,8 @@ import json
 import zlib
 from typing import Any, Final
 
+HEALTH_KEY: Final = "kv/health"
+"""A node's health report, which has its ``time``."""
 MAX_VALUE: Final = 32_768
 """Bytes that pmxcfs accepts."""
 

@@ -6,7 +6,6 @@ from typing import Final
 
 from quorate.doctor.problems import Kind, Trouble
 
-REPORT_KEY: Final = "kv/health"
 SILENCE_SECONDS: Final = 90
 """A report's maximum age; longer than a restart of the daemon and its longest interval together."""
 

@@ -14,11 +14,10 @@ from typing import Any, Final
 
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
-from quorate.cfs.packed import MAX_VALUE, pack, unpack
-from quorate.doctor.silence import REPORT_KEY
+from quorate.cfs.packed import HEALTH_KEY, MAX_VALUE, pack, unpack
 from quorate.health.findings import Finding
 
-KEY: Final = REPORT_KEY
+KEY: Final = HEALTH_KEY
 REFRESH_KEY: Final = "kv/health-refresh"
 VERSION: Final = 1
 MAX_PAGES: Final = 256

@@ -8,7 +8,6 @@ from datetime import datetime
 from typing import Any, Final, Literal
 
 from quorate.base.dataclass import dataclass
-from quorate.config.availability.durations import duration_text
 from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.plan import age_text
@@ -101,10 +100,6 @@ def restarts(target: str, seconds: int, replica: ReplicaUse | None, doubts: Sequ
     problems = list(doubts)
     if replica is not None:
         details |= {"replica-time": replica.time, "max-loss": replica.max_loss, "note": CUT_OFF}
-        if replica.max_loss == 0:
-            problems.append("its limit is unreadable: run 'ha-manager protect' again")
-        elif replica.max_loss is not None and loss > replica.max_loss:
-            problems.append(f"that exceeds its limit of {duration_text(replica.max_loss)}")
         if replica.job_problem:
             problems.append(f"replication job {replica.job} {replica.job_problem}")
     lost = f"the writes of the last {age_text(loss)}" if loss else "nothing"

@@ -12,7 +12,7 @@ from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.jobs import job_to, jobs_of
 from quorate.guests.core.replicas.records import read_replica, unrecorded_targets
-from quorate.guests.core.replicas.risk import REPORT_INTERVAL, read_risk
+from quorate.guests.core.replicas.risk import read_risk
 from quorate.ha.engine.placement.start_order import start_times
 from quorate.ha.engine.what_if import GuestForecast
 from quorate.ha.failover_time import fence_wait
@@ -20,17 +20,13 @@ from quorate.ha.status import is_fresh
 from quorate.protection import answers
 from quorate.protection.answers import Answer, ReplicaUse
 from quorate.protection.node_facts import NodeFacts
-from quorate.protection.objectives import read_max_loss
 from quorate.protection.snapshot import Snapshot
-from quorate.schema.calendar import parse_schedule
 
 START_SECONDS: Final = 6
 """For one start. A node starts ``max_workers`` guests at a time."""
 POWER_FENCE_SECONDS: Final = 10
 """For Corosync to drop the node, and its BMC to confirm that it is off."""
 FULL_SHARE: Final = 0.99
-LATE_SECONDS: Final = 60
-"""Added to two intervals before a replica without a limit counts as late."""
 
 
 class Failovers:
@@ -159,11 +155,8 @@ class Failovers:
         job = job_to(snapshot.host, vmid, target)
         if job is None or (replica := read_replica(cfs, job)) is None:
             return None
-        loss, limit = read_risk(cfs, vmid, replica, snapshot.now).loss, read_max_loss(cfs, vmid)
-        problem = self._job_problem(job, node)
-        if not problem and job.max_loss is not None and loss + REPORT_INTERVAL > job.max_loss:
-            problem = "is close to its max_loss, beyond which the guest stays down"
-        elif not problem and limit is None and _is_late(job, replica.time, snapshot.now):
+        loss, problem = read_risk(cfs, vmid, replica, snapshot.now).loss, self._job_problem(job, node)
+        if not problem and plan.is_overdue(job, replica.time, snapshot.now):
             problem = "is behind its schedule"
         lacks = snapshot.preview.guests.lacks_snapshots(
             resource_id(snapshot.state.guests[vmid].kind, vmid), target
@@ -172,7 +165,7 @@ class Failovers:
             job=job.id,
             time=replica.time,
             loss=loss,
-            max_loss=limit,
+            max_loss=job.max_loss,
             job_problem=problem,
             lacks_snapshots=lacks,
         )
@@ -188,11 +181,3 @@ class Failovers:
 
 def _cannot_start(target: str, reason: str) -> Answer:
     return Answer("error", f"HA would choose {target}, where it cannot start: {reason}", "GUEST_UNPROTECTED")
-
-
-def _is_late(job: Job, replicated: int, now: float) -> bool:
-    if plan.schedule_problem(job):
-        return True
-    schedule = parse_schedule(job.schedule)
-    first = schedule.next_after(replicated)
-    return first is None or (schedule.next_after(first) or first) + LATE_SECONDS < now

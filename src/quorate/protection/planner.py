@@ -32,7 +32,6 @@ from quorate.node.host import Host
 from quorate.protection import actions
 from quorate.protection.actions import COMMENT
 from quorate.protection.backups import Backups
-from quorate.protection.objectives import read_max_loss, write_max_loss
 from quorate.protection.schedules import DEFAULT_MAX_LOSS, fits, interval_text, schedule_for
 from quorate.protection.snapshot import Snapshot
 from quorate.protection.targets import Targets
@@ -213,10 +212,11 @@ class _GuestPlanner:
 
     def _plan_replication(self, nodes: Sequence[str]) -> None:
         host, vmid = self._host, self._vmid
-        recorded, file = read_max_loss(host.cfs, vmid), read_file(host.cfs)
-        limit = self._request.max_loss or recorded or DEFAULT_MAX_LOSS
+        present = min(filter(None, (job.max_loss for job in self._jobs.values())), default=None)
+        enforced, file = self._request.max_loss or present, read_file(host.cfs)
+        limit = enforced or DEFAULT_MAX_LOSS
         unused = (name for number in count() if not has_section(file, name := f"{vmid}-{number}"))
-        schedule = schedule_for(limit)
+        schedule, previous = schedule_for(limit), schedule_for(present or DEFAULT_MAX_LOSS)
         for node in nodes:
             job = self._jobs.get(node)
             job_id = job.id if job else next(unused)
@@ -235,15 +235,11 @@ class _GuestPlanner:
             elif job.disable:
                 self._step(f"enable job {job_id}", update_job, host, job_id, {}, ["disable"], None)
             # A schedule that was chosen for the previous limit follows the new one, also to a longer interval
-            is_derived = job is not None and recorded and job.schedule == schedule_for(recorded) != schedule
+            is_derived = job is not None and job.schedule == previous != schedule
             is_kept = job is not None and fits(job.schedule, limit) and not is_derived
-            if (
-                job is None
-                or job.disable
-                or not is_kept
-                or limit != recorded
-                or not read_replica(host.cfs, job)
-            ):
+            own = job.max_loss if job else None
+            is_limit_new = enforced not in (None, own) and (own is None or self._request.max_loss)
+            if job is None or job.disable or not is_kept or is_limit_new or not read_replica(host.cfs, job):
                 self._step(
                     f"replicate to {node}, and measure a run",
                     actions.replicate,
@@ -263,14 +259,9 @@ class _GuestPlanner:
                     (),
                     None,
                 )
-        if limit != recorded:
-            self._step(
-                f"report a replica that is older than {duration_text(limit)}",
-                write_max_loss,
-                host.cfs,
-                vmid,
-                limit,
-            )
+            if is_limit_new:
+                text = f"keep it down rather than lose more than {duration_text(limit)} on {node}"
+                self._step(text, update_job, host, job_id, {"max_loss": limit}, (), None)
 
     def _plan_resource(self) -> None:
         view = self._snapshot.preview.view

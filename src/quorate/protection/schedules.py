@@ -10,6 +10,7 @@ from quorate.config.availability.durations import duration_text
 from quorate.schema.calendar import CalendarError, parse_schedule
 
 DEFAULT_MAX_LOSS: Final = 60
+"""Chooses the schedule of a guest without a limit."""
 MIN_MAX_LOSS: Final = 10
 MAX_FREEZE_SHARE: Final = 0.2
 """Of its time, that a container may be frozen for its replication."""

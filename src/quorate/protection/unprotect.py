@@ -8,13 +8,13 @@ from quorate.backup.overview import read_protection
 from quorate.base.errors import QuorateError
 from quorate.config.availability import ha
 from quorate.config.replication import parse_jobs
+from quorate.guests.core.replicas.former_limits import forget_former_limit
 from quorate.guests.core.replicas.jobs import read_file
 from quorate.guests.replication.editing import delete_job
 from quorate.ha.editing import remove_resource, remove_rule
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
 from quorate.protection.actions import BACKUP_LOCK, COMMENT, own_backup_jobs, set_backup_guests
-from quorate.protection.objectives import objective_path
 
 
 def unprotect(host: Host, vmids: Sequence[int], authorize_backup: Callable[[str], None]) -> list[str]:
@@ -68,7 +68,7 @@ def _stop_replication(host: Host, vmid: int) -> Iterator[str]:
             yield f"replication job {job_id} and its replica are being removed"
         else:
             yield f"replication job {job_id} was created separately, and stays: see 'pvesr delete {job_id}'"
-    host.cfs.remove(objective_path(vmid))
+    forget_former_limit(host.cfs, vmid)
 
 
 def _stop_backups(host: Host, vmid: int) -> Iterator[str]:

@@ -93,6 +93,21 @@ def test_protect_from_another_node_makes_guests_green_and_is_idempotent(nodes):
     assert "back it up to 'shared' now" in sh(n1, "ha-manager protect 101 --backup shared")
 
 
+def test_replica_beyond_the_limit_of_protect_keeps_the_guest_down(nodes):
+    n1 = nodes[0]
+    sh(n1, "systemctl stop pvescheduler")
+    try:
+        wait_for(
+            lambda: "limit of 40 s" in protection(n1, 100)["failover"]["text"],
+            timeout=120,
+            period=5,
+            what="the hold",
+        )
+        assert protection(n1, 100)["failover"]["state"] == "error"
+    finally:  # the other tests keep the job from running for longer than that
+        sh(n1, "pvesr update 100-0 --delete max_loss; pvesr run --id 100-0; systemctl start pvescheduler")
+
+
 def test_answer_follows_the_start_check_of_the_target(nodes):
     n1, _, n3 = nodes
     snippet = "/var/lib/vz/snippets/u.yml"
@@ -187,7 +202,7 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
     keys = ["FAILOVER_DEGRADED guest/100", "BACKUP_UNAVAILABLE guest/101", "SERVICE_DOWN node/n2"]
     keys += ["NODE_SILENT node/n3", "SERVICE_DOWN node/n1", "SLOW_COMMANDS node/n1"]
     before = wait_findings(n2, *keys)
-    assert "exceeds its limit of 40s" in protection(n2, 100)["failover"]["text"]
+    assert "does not run while pvescheduler is stopped" in protection(n2, 100)["failover"]["text"]
     assert "pvescheduler is stopped on n1" in protection(n2, 100)["backup"]["text"]
     assert n2.run(["pvecm", "health"], check=False).returncode == 2
     assert "quorate_health_status 2" in sh(n2, "pvesh get /nodes/n2/metrics")

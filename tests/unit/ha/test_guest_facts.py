@@ -1,6 +1,7 @@
 """Sizes, loads, blockers and startup order of guests, as read from the cluster file system."""
 
 import json
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -139,8 +140,8 @@ def test_startup_order_covers_valid_options_of_local_guests(cluster, facts):
     assert facts.startup_order() == {"vm:100": StartupOrder(2, 30)}
 
 
-def record(cluster, node, job, *volumes, time=1):
-    values = {"version": 1, "job": job, "time": time, "volumes": volumes}
+def record(cluster, node, job, *volumes):
+    values = {"version": 1, "job": job, "time": int(time.time()), "volumes": volumes}
     cluster.files[f"nodes/{node}/replicas/{job.partition('-')[0]}"] = json.dumps(values).encode()
 
 

@@ -10,7 +10,7 @@ from quorate.config.backup.repository import parse_address, serving_node
 from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.doctor.problems import Kind
-from quorate.protection.answers import BackupFacts, ReplicaUse, backup_answer, restarts
+from quorate.protection.answers import BackupFacts, backup_answer
 from quorate.protection.schedules import fits, schedule_for, unsustainable
 
 GOOD = BackupStatus(time=1_800_000_000, archive="nas:backup/x", node="n1")
@@ -58,11 +58,6 @@ def test_restore_test_of_an_earlier_backup_is_named_as_such():
         in backup_answer(replace(facts, test=replace(passed, archive=GOOD.archive))).text
     )
     assert backup_answer(replace(facts, test=replace(passed, evidence="", error="no boot"))).state == "ok"
-
-
-@pytest.mark.parametrize(("loss", "limit", "state"), [(15, 15, "ok"), (16, 15, "warning"), (0, 0, "warning")])
-def test_replica_is_green_only_within_a_readable_limit(loss, limit, state):
-    assert restarts("n2", 37, ReplicaUse(job="100-0", time=1, loss=loss, max_loss=limit)).state == state
 
 
 @pytest.mark.parametrize("limit", [10, 15, 59, 60, 119, 120, 3599, 7200, 86400, 10**9])

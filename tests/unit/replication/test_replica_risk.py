@@ -2,23 +2,34 @@
 
 import json
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from quorate.cfs.client import Cfs
+from quorate.cfs.packed import pack
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.problems import Kind
 from quorate.guests.core.replicas.marks import Mark, mark_change
 from quorate.guests.core.replicas.recent_losses import recent_losses, record_loss
-from quorate.guests.core.replicas.records import Replica, forget_replica, record_replica, withdraw_volumes
-from quorate.guests.core.replicas.risk import assess
+from quorate.guests.core.replicas.records import (
+    Replica,
+    forget_replica,
+    record_replica,
+    replicas_of,
+    withdraw_volumes,
+)
+from quorate.guests.core.replicas.risk import assess, read_risk
 from quorate.guests.core.replicas.starting import before_start
 from quorate.guests.core.replicas.state import States
+from quorate.guests.replication.status import needs_tidying, read_status
 from quorate.guests.workflows.ha_recovery import take_over
 from quorate.guests.workflows.registry import load_guest
 from quorate.guests.workflows.replica_purge import purge_replicas
 from quorate.ha.daemons import crm
 from quorate.ha.engine.effects import TakeOverGuest
+from quorate.protection import planner
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -352,3 +363,73 @@ def test_replica_whose_storage_cannot_be_listed_is_reported(replicated, monkeypa
     monkeypatch.setattr(driver, "list_volumes", fail)
     (trouble,) = check_replicas(target)
     assert (trouble.kind, "lvs failed" in trouble.evidence) == (Kind.REPLICA_MISSING, True)
+
+
+def die_after(cluster, seconds, monkeypatch, reporter="lrm"):
+    """Let n1 report for so long, and look at its guest a day after its death."""
+    cluster.sleep(seconds)
+    if reporter == "lrm":
+        cluster.put("nodes/n1/lrm_status", json.dumps({"timestamp": int(cluster.now)}))
+    elif reporter == "health":
+        report = pack({"time": int(cluster.now)})
+        monkeypatch.setattr(Cfs, "status_get", lambda _, key, node=None: report)
+    cluster.set_members(n1=0, n2=1)
+    cfs = cluster.host.cfs
+    return read_risk(cfs, 100, replicas_of(cfs, 100)[0], cluster.now + 86400).hold or ""
+
+
+@pytest.mark.parametrize("reporter", ["lrm", "health"])
+@pytest.mark.parametrize(
+    ("options", "seconds", "reason"),
+    [
+        ({"schedule": "*/15"}, 4400, ""),
+        ({"schedule": "*/15"}, 4600, "over an hour"),
+        ({"schedule": "0/6:00 UTC"}, 6 * 3600, ""),
+        ({"schedule": "0/6:00 UTC", "disable": 1}, 6 * 3600, "over an hour"),
+        ({"schedule": "*/15", "max_loss": 9000}, 8000, ""),
+        ({"schedule": "*:*:0/5", "max_loss": 10}, 10, ""),
+        ({"schedule": "*:*:0/5", "max_loss": 10}, 11, "limit of 10 s"),
+    ],
+)
+def test_replica_is_held_beyond_its_limit_or_an_hour_past_its_schedule(
+    replicated, monkeypatch, options, seconds, reason, reporter
+):
+    replicated.api("PUT", f"{JOBS}/100-0", **options)
+    text = die_after(replicated, seconds, monkeypatch, reporter)
+    assert reason in text if reason else not text
+
+
+def test_replica_is_held_if_nothing_shows_when_its_node_died(replicated, monkeypatch):
+    replicated.api("PUT", f"{JOBS}/100-0", schedule="*/15")
+    assert "pvesr accept-loss 100-0" in die_after(replicated, 1, monkeypatch, None)
+
+
+@pytest.mark.parametrize(("former", "own", "limit"), [(300, None, 300), (60, None, None), (300, 900, 900)])
+def test_limit_that_protect_has_kept_apart_moves_into_the_job(replicated, former, own, limit):
+    if own:
+        replicated.api("PUT", f"{JOBS}/100-0", max_loss=own)
+    replicated.put("protection/100.json", json.dumps({"version": 1, "max_loss": former}))
+    assert needs_tidying(replicated.host, read_status(replicated.host))
+    replicated.round()
+    assert replicated.api("GET", JOBS)[0].get("max_loss") == limit
+    assert not needs_tidying(replicated.host, read_status(replicated.host))
+
+
+@pytest.mark.parametrize(
+    ("typed", "own", "limit"), [(300, None, 300), (None, None, None), (30, 900, 30), (None, 900, 900)]
+)
+def test_protect_makes_a_typed_limit_that_of_the_job(replicated, monkeypatch, typed, own, limit):
+    def steps():
+        plan, snapshot = planner.Plan(), SimpleNamespace(host=replicated.host, cfs=replicated.host.cfs)
+        guest, targets = SimpleNamespace(vmid=100, node="n1"), SimpleNamespace(sid="vm:{}".format)
+        planner._GuestPlanner(
+            snapshot, targets, planner.Request([100], typed), plan, guest
+        )._plan_replication(["n2"])
+        return plan.steps
+
+    monkeypatch.setattr(planner.actions, "replicate", lambda *_: None)
+    if own:
+        replicated.api("PUT", f"{JOBS}/100-0", max_loss=own)
+    for step in steps():
+        step.run()
+    assert (replicated.api("GET", JOBS)[0].get("max_loss"), steps()) == (limit, [])

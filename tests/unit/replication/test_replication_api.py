@@ -162,7 +162,10 @@ def test_failures_back_off_notify_and_keep_the_old_replica(cluster):
     assert [event.fields["job-id"] for event in cluster.events] == ["100-0"] * 3
     (status,) = cluster.api("GET", STATUS)
     assert (status["fail_count"], status["error"], status["replica_time"]) == (5, "no space", synced)
-    assert [trouble.kind for trouble in check_replication(cluster.host)] == [Kind.REPLICATION_FAILING]
+    assert [trouble.kind for trouble in check_replication(cluster.host)] == [
+        Kind.REPLICA_HELD,
+        Kind.REPLICATION_FAILING,
+    ]
 
 
 def test_offline_target_fails_once_and_is_tried_again_when_it_returns(cluster):

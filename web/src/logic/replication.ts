@@ -42,7 +42,7 @@ export function rateFault(text: string): string | undefined {
 }
 
 export function lossFault(text: string): string | undefined {
-  return /^\d*$/.test(text.trim()) ? undefined : "Enter a whole number, or nothing for no limit.";
+  return /^\d*$/.test(text.trim()) ? undefined : "Enter a whole number, or nothing for the default.";
 }
 
 export interface JobForm {

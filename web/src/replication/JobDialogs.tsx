@@ -89,7 +89,7 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
             value={form.maxLoss}
             onChange={(maxLoss) => set({ maxLoss })}
             inputMode="numeric"
-            placeholder="unlimited"
+            placeholder="an hour past the schedule"
             hint="If a failover would lose more, HA leaves the guest down until you accept that."
             fault={lossFault(form.maxLoss) ?? faults["max_loss"]}
           />

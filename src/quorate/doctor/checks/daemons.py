@@ -5,14 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from quorate.cfs.packed import unpack
+from quorate.cfs.packed import HEALTH_KEY, unpack
 from quorate.doctor.checks.ha import is_configured
 from quorate.doctor.checks.partial_facts import by_rules
 from quorate.doctor.facts import Facts, Other
 from quorate.doctor.member_rules import api_troubles
 from quorate.doctor.problems import Trouble
 from quorate.doctor.services import probe_api, read_stopped_units, start_time
-from quorate.doctor.silence import REPORT_KEY, SILENCE_SECONDS, silent_node
+from quorate.doctor.silence import SILENCE_SECONDS, silent_node
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.node.host import Host
 
@@ -46,7 +46,7 @@ def check_health_daemon(host: Host) -> list[Trouble]:
     if not any(times):
         return []  # without systemd
     with suppress(ValueError, TypeError, LookupError):
-        times.append(unpack(host.cfs.status_get(REPORT_KEY) or b"")["time"])
+        times.append(unpack(host.cfs.status_get(HEALTH_KEY) or b"")["time"])
     age = host.clock.now() - max(filter(None, times))
     return (
         [silent_node(host.node, f"{host.node} has sent no report for {age:.0f} s")]

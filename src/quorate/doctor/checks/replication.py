@@ -151,14 +151,15 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
     job, state, now = status.job, status.state, host.clock.now()
     replica = read_replica(host.cfs, job)
     copy = f"its replica is {plan.age_text(now - replica.time)} old" if replica else "it has no replica"
-    if replica and state.pid is None and (hold := read_risk(host.cfs, job.guest, replica, now).hold):
+    hold = replica and read_risk(host.cfs, job.guest, replica, now).hold
+    if hold and state.pid is None and plan.is_active(job):
         evidence = f"job {job.id}: {hold.partition(';')[0]}"
         yield Trouble(
             Kind.REPLICA_HELD, evidence, (f"pvesr run --id {job.id} --verbose",), f"guest/{job.guest}"
         )
     if not plan.is_active(job):
-        if replica and now - replica.time > plan.DAY:
-            commands: tuple[str, ...] = (f"pvesr enable {job.id}",)
+        if hold or (replica and now - replica.time > plan.DAY):
+            commands: tuple[str, ...] = (f"pvesr enable {job.id}", f"pvesr run --id {job.id} --verbose")
             delete = Destructive(
                 f"pvesr delete {job.id}",
                 "the job is not needed",
@@ -166,7 +167,7 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
             )
             yield Trouble(
                 Kind.REPLICA_OUTDATED,
-                f"job {job.id} is disabled, and {copy}",
+                f"job {job.id} is disabled, and {copy}" + "; HA would not use it" * bool(hold),
                 commands,
                 f"guest/{job.guest}",
                 destructive=(delete,),

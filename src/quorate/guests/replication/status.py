@@ -10,6 +10,7 @@ from quorate.config.guest import path_of
 from quorate.config.replication import FILE, Job
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.entries import layout_of
+from quorate.guests.core.replicas.former_limits import with_former_limit
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.guests.core.replicas.marks import last_change
 from quorate.guests.core.replicas.plan import JobState
@@ -79,6 +80,8 @@ def needs_tidying(host: Host, statuses: list[JobStatus]) -> bool:
     """Return whether a guest has arrived by a failover, or a deleted job has a state. Raises CfsError."""
     stored = sum(map(len, States(host.settings).guests.values()))
     if any(status.needs_repair for status in statuses):
+        return True
+    if with_former_limit(host.cfs, (status.job for status in statuses)):
         return True
     if stored > sum(status.state != JobState() for status in statuses):
         return True

@@ -17,6 +17,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.confirmations import remove_if_unused
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
+from quorate.guests.core.replicas.former_limits import adopt_former_limits
 from quorate.guests.core.replicas.jobs import find_job, local_jobs, read_file, read_jobs
 from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.manual_move import fit_moved, moved_from
@@ -204,6 +205,7 @@ def tidy(host: Host) -> None:
                 _clean_up_after(host, int(key), values["job"], values.get("method"))
     keep_only(host.settings, lambda: _jobs_with_state(host))
     remove_if_unused(host.cfs, host.node)
+    adopt_former_limits(host)
     for vmid in marked_guests(host.settings):
         if vmid in guests and guests[vmid].node == host.node:
             try:

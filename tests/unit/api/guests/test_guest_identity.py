@@ -23,7 +23,6 @@ from quorate.guests.core.recovery_notes import Note, Role, read_note, write_note
 from quorate.guests.core.replicas import left_disks, left_snapshots, marks, recent_losses, records
 from quorate.guests.replication.job_log import log_path
 from quorate.health.arrivals import Arrivals
-from quorate.protection.objectives import write_max_loss
 from quorate.schema import ApiError
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
@@ -45,7 +44,8 @@ def write_records(host, vmid=400):
     records.record_replica(cfs, vmid, records.Replica(node="n2", job="j", time=1, volumes=()))
     marks.write_mark(cfs, vmid, marks.Mark.ACCEPTED, 1)
     recent_losses.record_loss(cfs, vmid, 1, ["x"])
-    write_max_loss(cfs, vmid, 60)
+    cfs.make_directory("protection")
+    cfs.write(f"protection/{vmid}.json", b'{"version": 1, "max_loss": 60}')
     touch(cfs.root / f"nodes/n2/released-volumes/{vmid}")
     touch(cfs.root / f"confinement/{vmid}")
     touch(cfs.root / f"nodes/n2/restoring/{vmid}")

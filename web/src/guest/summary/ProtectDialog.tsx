@@ -51,7 +51,7 @@ export function ProtectDialog({ guest, presentLoss, onClose }: { guest: Resource
         <>
           <CheckField label="Restart it on another node if its own fails" hint="This adds it to HA, and replicates its local disks." value={failover} onChange={setFailover} />
           <Columns>
-            {failover && <ChoiceField label="Maximum data loss" hint="Of writes to local disks." value={maxLoss} onChange={setMaxLoss} choices={[["", presentLoss ? `Unchanged (${age(presentLoss)})` : "Default (1 minute)"], ...LOSSES]} />}
+            {failover && <ChoiceField label="Maximum data loss" hint="Of writes to local disks. If a failover would lose more, HA leaves the guest down until you accept that." value={maxLoss} onChange={setMaxLoss} choices={[["", presentLoss ? `Unchanged (${age(presentLoss)})` : "Default (about 1 minute; at most 1 hour)"], ...LOSSES]} />}
             {mayAddJob && (
               <ChoiceField
                 label="Back up to"

@@ -145,7 +145,8 @@ _OPTIONS: Final[Parameters] = {
     ),
     "rate": Number(description="Rate limit in MB/s (1,000,000 bytes per second).", minimum=1, optional=True),
     "max_loss": Integer(
-        description="Seconds of writes that a recovery may lose; beyond that HA waits. Default: no limit.",
+        description="Seconds of writes that a recovery may lose; beyond that HA waits."
+        " Default: up to an hour more than the schedule allows.",
         minimum=0,
         optional=True,
     ),

@@ -152,6 +152,18 @@ def is_overdue(job: Job, replicated: int, now: float, *, is_running: bool = True
     return now > (missed if is_running else min(missed, first + MAX_WAIT))
 
 
+def usable_until(job: Job, replicated: int) -> int:
+    """Return until when a guest may have run for HA to use its replica, if the job has no ``max_loss``.
+
+    An enabled job gets at least one interval, since a run can take longer than an hour.
+    """
+    if schedule_problem(job):
+        return replicated + MAX_WAIT
+    schedule = parse_schedule(job.schedule)
+    limit = (schedule.next_after(replicated) or replicated) + MAX_WAIT
+    return limit if job.disable else max(limit, schedule.second_after(replicated) or 0)
+
+
 def after_stall(state: JobState, timeout: float) -> JobState:
     """Return the state of a run whose process was blocked for so long, and has been killed."""
     error = f"the run made no progress for {age_text(timeout)} and was killed: check the storage"

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
 from quorate.base.dataclass import dataclass
-from quorate.cfs.client import Cfs, Guest
+from quorate.cfs.client import Cfs, CfsError, Guest
+from quorate.cfs.packed import HEALTH_KEY, unpack
 from quorate.config.availability import ha
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.jobs import find_job
 from quorate.guests.core.replicas.marks import CHANGES, Mark, read_marks
-from quorate.guests.core.replicas.plan import age_text
+from quorate.guests.core.replicas.plan import age_text, usable_until
 from quorate.guests.core.replicas.records import Replica
 
 REPORT_INTERVAL: Final = 10
 """Seconds between an LRM's reports: its node may have run for this long after the last one."""
+HEALTH_INTERVAL: Final = 40
+"""The same for the health daemon, at most."""
 _EVENTS: Final = {
     Mark.SHUTDOWN: "its node's shutdown",
     Mark.ROLLBACK: "its last rollback",
@@ -51,17 +55,28 @@ def assess(
     max_loss: int | None,
     is_wanted: bool,
     is_alive: bool = False,
+    doubt: int = 0,
+    expires: int | None = None,
 ) -> Risk:
-    """``alive_at``: when the guest's node last ran. ``is_wanted``: HA has been asked to start the guest."""
+    """``alive_at``: when the guest's node last ran. ``is_wanted``: HA has been asked to start the guest.
+
+    ``doubt``: seconds by which ``alive_at`` may be too late. ``expires``: `plan.usable_until`.
+    """
     stopped_at = max(marks.get(Mark.STOP, 0), marks.get(Mark.SHUTDOWN, 0))
     missed = [mark for mark in CHANGES if marks.get(mark, -1) >= replica.time]
     loss = 0 if stopped_at and not missed else max(1, (stopped_at or alive_at) - replica.time)
+    # A job that keeps its schedule must not be held because of the time since the node's last report
+    certain = loss if stopped_at else max(1, loss - doubt)
     if replica.time in (marks.get(Mark.ACCEPTED), marks.get(Mark.PARTIAL)):
         return Risk(loss=loss, may_lack_disks=marks.get(Mark.PARTIAL) == replica.time)
     if missed and not (is_wanted and missed == [Mark.STOP]):
         reason = f"its replica is older than {_EVENTS[missed[0]]}"
-    elif max_loss is not None and loss > max_loss:
+    elif max_loss is not None and certain > max_loss:
         reason = f"its replica is behind by more than the job's limit of {age_text(max_loss)}"
+    elif max_loss is None and expires is not None and replica.time + certain > expires:
+        reason = (
+            f"its replica is {age_text(loss)} behind, which is over an hour more than its schedule allows"
+        )
     else:
         return Risk(loss=loss, is_idle=bool(stopped_at) and not is_wanted)
     if is_alive:  # accept-loss is refused while the guest's node is online
@@ -76,10 +91,10 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float, guest: Guest | 
     if guest is not None and marks:
         is_wanted = ha.resource_id(guest.kind, vmid) in _started_resources(_read(cfs, ha.RESOURCES_FILE))
     alive_at, is_alive = int(now), guest is not None and is_online(cfs, guest.node)
-    if guest is not None and not is_alive:
-        reported = ha.parse_state(_read(cfs, f"nodes/{guest.node}/lrm_status")).get("timestamp")
-        if isinstance(reported, int) and reported + REPORT_INTERVAL >= replica.time:  # else it had stopped
-            alive_at = min(alive_at, reported + REPORT_INTERVAL)
+    doubt = 0
+    if guest is not None and not is_alive and (report := _last_report(cfs, guest.node, replica.time)):
+        alive_at = min(alive_at, sum(report))
+        doubt = max(0, alive_at - report[0])
     return assess(
         replica,
         marks,
@@ -87,12 +102,26 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float, guest: Guest | 
         max_loss=job.max_loss if job else None,
         is_wanted=is_wanted,
         is_alive=is_alive,
+        doubt=doubt,
+        expires=usable_until(job, replica.time) if job else None,
     )
 
 
 def is_online(cfs: Cfs, node: str) -> bool:
     member = cfs.members().nodes.get(node)
     return member is not None and member.online
+
+
+def _last_report(cfs: Cfs, node: str, since: int) -> tuple[int, int] | None:
+    """Return the time and interval of a dead node's reports, unless they had stopped before ``since``."""
+    reported = ha.parse_state(_read(cfs, f"nodes/{node}/lrm_status")).get("timestamp")
+    if isinstance(reported, int) and reported + REPORT_INTERVAL >= since:
+        return reported, REPORT_INTERVAL
+    with suppress(CfsError, ValueError, TypeError, LookupError):  # without HA, no LRM reports
+        reported = int(unpack(cfs.status_get(HEALTH_KEY, node) or b"")["time"])
+        if reported + HEALTH_INTERVAL >= since:
+            return reported, HEALTH_INTERVAL
+    return None
 
 
 @lru_cache(maxsize=1)

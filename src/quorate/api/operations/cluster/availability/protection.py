@@ -201,8 +201,8 @@ _OPTIONS: Final[Parameters] = {
     **_VMIDS,
     "max-loss": String(
         description="The span of writes to local disks that a failover may lose, such as 15s, 5m or 1h."
-        " It sets the schedule. An older replica is reported, but still used."
-        f" Default: the guest's present limit, or {duration_text(DEFAULT_MAX_LOSS)}.",
+        " It sets the jobs' schedule and 'max_loss': with an older replica, HA waits for 'pvesr accept-loss'."
+        f" Default: the guest's present limit, or only the schedule for {duration_text(DEFAULT_MAX_LOSS)}.",
         max_length=16,
         optional=True,
     ),

@@ -1,0 +1,48 @@
+"""Moves the limits that ``ha-manager protect`` kept in ``/etc/pve/protection`` up to 0.5 into the jobs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from quorate.cfs.client import Cfs
+from quorate.config.replication import Job, load_jobs, set_job
+from quorate.guests.core.replicas.jobs import editing, local_jobs
+from quorate.node.host import Host
+
+_DIRECTORY: Final = "protection"
+_FORMER_DEFAULT: Final = 60
+"""It was stored whether or not anybody had asked for a limit."""
+
+
+def with_former_limit(cfs: Cfs, jobs: Iterable[Job]) -> set[int]:
+    """Return those guests of these jobs that have such a file. Raises CfsError."""
+    return {job.guest for job in jobs if cfs.exists(_path(job.guest))} if cfs.exists(_DIRECTORY) else set()
+
+
+def adopt_former_limits(host: Host) -> None:
+    """Convert those of this node's guests. A job's own limit stays. Raises CfsError, ReplicationError."""
+    for vmid in with_former_limit(host.cfs, local_jobs(host)):
+        if (limit := _read(host.cfs, vmid)) not in (None, _FORMER_DEFAULT):
+            with editing(host) as file:
+                for job in load_jobs(file.to_text()):
+                    if job.guest == vmid and job.max_loss is None:
+                        set_job(file, job.id, {"max_loss": limit})
+        forget_former_limit(host.cfs, vmid)
+
+
+def forget_former_limit(cfs: Cfs, vmid: int) -> None:
+    """Raises CfsError."""
+    cfs.remove(_path(vmid))
+
+
+def _read(cfs: Cfs, vmid: int) -> int | None:
+    with suppress(FileNotFoundError, ValueError, TypeError, KeyError, OverflowError):
+        return max(0, int(json.loads(cfs.read(_path(vmid)))["max_loss"])) or None
+    return None
+
+
+def _path(vmid: int) -> str:
+    return f"{_DIRECTORY}/{vmid}.json"
