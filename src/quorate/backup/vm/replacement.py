@@ -15,8 +15,10 @@ from quorate.backup.restoring import replacing_firewall
 from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.config.guest import GuestFile, is_true
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.lifecycle import remove_config
 from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.core.volumes.foreign_snapshots import refuse_foreign_snapshots
 from quorate.guests.qemu import creation
@@ -140,7 +142,7 @@ class Replacement:
                 if self._free(values[key]):
                     del values[key]
             if self._old is None and dict(values) == {"lock": LOCK}:
-                host.cfs.remove(path_of(host.node, "qemu", vmid))
+                remove_config(ConfigStore(host, vmid, "qemu"))
             elif added:
                 write_config(host, vmid, file)
         except (GuestError, CfsError) as err:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from typing import Final
 
 from quorate.base.errors import raising
@@ -16,6 +17,7 @@ from quorate.cfs.guest_records.identity import begin_guest, end_guest
 from quorate.cfs.guest_records.loose_volumes import read_loose
 from quorate.cfs.guest_records.table import LEFT_DISKS, REPLICATION_STATE
 from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.config.pool_limits import FILE as POOL_LIMITS
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.free_ids import ids_in_jobs
@@ -36,6 +38,20 @@ WITHOUT_DATA: Final = (RESTORE_TEST, "destroyed")
 
 _UNUSED: Final = tuple(f"unused{number}" for number in range(256))
 _FORCE: Final = "pass '--force 1' to leave such volumes behind"
+_JOIN_POOL: Final[ContextVar[Callable[[], None] | None]] = ContextVar("join_pool", default=None)
+
+
+@contextmanager
+def joining_pool(join: Callable[[], None]) -> Iterator[None]:
+    """Have `reserve_vmid` call ``join``, so that a new guest is in its pool before it uses anything.
+
+    Whatever a failure or a kill leaves then counts for that pool, and the pool's users can destroy it.
+    """
+    token = _JOIN_POOL.set(join)
+    try:
+        yield
+    finally:
+        _JOIN_POOL.reset(token)
 
 
 @contextmanager
@@ -64,13 +80,16 @@ def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
         admit_guest(config.vmid)
         config.write(GuestFile(f"lock: {lock}\n"))
         with ExitStack() as undo:
-            undo.callback(config.host.cfs.remove, path_of(config.host.node, config.kind, config.vmid))
+            undo.callback(release_vmid, config)
             uses = ids_in_jobs(config.host.cfs).get(config.vmid, [])
             _end_replication(config, has_jobs=bool(uses))
             begin_guest(config.host.cfs, config.vmid, [use.job for use in uses if use.verb == "excludes"])
             for use in uses:
                 config.host.out.line(f"note: the ID {config.vmid} is already named by a job: {use}")
             _note_loose(config, "is older than this guest, and belongs to it only once it is attached")
+            if (join := _JOIN_POOL.get()) is not None:
+                undo.callback(end_guest, config.host.cfs, config.vmid)
+                join()
             undo.pop_all()
     except (CfsError, GuestError, OSError) as err:
         raise GuestError(f"unable to create {config.label} {config.vmid} - {err}") from err
@@ -84,9 +103,29 @@ def write_placeholder(config: ConfigStore, lock: str, volids: Iterable[str]) -> 
 
 
 def remove_config(config: ConfigStore) -> None:
-    """Release the VMID."""
+    """Forget the guest, and release its VMID."""
     end_guest(config.host.cfs, config.vmid)
-    config.host.cfs.remove(path_of(config.host.node, config.kind, config.vmid))
+    release_vmid(config)
+
+
+def release_vmid(config: ConfigStore) -> None:
+    """Delete the config of a guest without volumes, once no pool lists the VMID.
+
+    A pool's users would otherwise get the next guest with that VMID.
+    """
+    from quorate.access.store import change_users  # a successful creation needs neither
+    from quorate.guests.core.pool_limits.limits import pools_of, read_members
+
+    host, vmid = config.host, config.vmid
+    if pools_of(read_members(host.cfs), vmid):
+        try:
+            with change_users(host.settings) as (users, _):
+                for pool in users.pools.values():
+                    pool.vms.discard(str(vmid))
+        except CfsError as err:
+            host.out.warning(f"the incomplete {config.label} {vmid} stays in its pool, so destroy it: {err}")
+            return
+    host.cfs.remove(path_of(host.node, config.kind, vmid))
 
 
 def remove_guest(
@@ -104,6 +143,10 @@ def remove_guest(
     _end_replication(config, has_jobs=False)
     remove_config(config)
     _note_loose(config, "stays, with its data. 'pvesm free' deletes it")
+    if config.host.cfs.exists(POOL_LIMITS):
+        from quorate.guests.core.pool_limits.upkeep import forget_deleted  # slow to import
+
+        forget_deleted(config.host, config.vmid)
 
 
 def _end_replication(config: ConfigStore, *, has_jobs: bool) -> None:

@@ -2,22 +2,26 @@
 
 import json
 import os
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from quorate.cfs.client import Cfs, Guest, Member, Members
+from quorate.backup.vm.replacement import Replacement
+from quorate.cfs.client import Cfs, CfsError, Guest, Member, Members
 from quorate.config.guest import GuestFile
 from quorate.doctor.checks.pool_limits import check_pool_limits
+from quorate.guests.core.lifecycle import joining_pool
 from quorate.guests.core.pool_limits import configs
 from quorate.guests.core.pool_limits.admission import admission, admit_space
 from quorate.guests.core.pool_limits.footprint import footprint
-from quorate.guests.core.pool_limits.limits import PoolLimitError
+from quorate.guests.core.pool_limits.limits import PoolLimitError, read_members
 from quorate.guests.core.pool_limits.upkeep import update_ledger
 from quorate.guests.qemu.config import reconfigure
 from quorate.guests.qemu.state import saved_state
 from quorate.node.host import Host
 from quorate.schema import ApiError
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api
 
@@ -485,3 +489,54 @@ def test_large_pool_reads_only_changed_configs(site, monkeypatch):
 )
 def test_footprint_of_a_config(kind, text, expected):
     assert footprint(kind, GuestFile(f"{text}\n")) == expected
+
+
+@pytest.fixture
+def busy_users(monkeypatch):
+    """Return a function after which the lock of user.cfg times out."""
+    real = Cfs.lock
+
+    def lock(cfs, name, *args, **options):
+        if name == "file-user_cfg":
+            raise CfsError("got lock request timeout")
+        return real(cfs, name, *args, **options)
+
+    return lambda: monkeypatch.setattr(Cfs, "lock", lock)
+
+
+def test_guest_that_cannot_join_its_pool_is_not_created(site, busy_users):
+    busy_users()
+    assert "lock request timeout" in site.refusal(site.create, 450, scsi0="data:0.1")
+    clone = partial(site.api, "POST", f"{VMS}/100/clone", USER, newid=450, pool="team")
+    assert "lock request timeout" in site.refusal(clone)
+
+
+@pytest.mark.parametrize("can_leave", [True, False])
+def test_failed_creation_leaves_nothing_or_a_guest_in_the_pool(site, busy_users, monkeypatch, can_leave):
+    def fail(*_, **__):
+        assert 450 in read_members(site.host.cfs)["team"]
+        if not can_leave:
+            busy_users()
+        raise StorageError("no space left")
+
+    monkeypatch.setattr(Storages, "allocate", fail)
+    with pytest.raises(ApiError, match="no space left"):
+        site.create(450, scsi0="data:0.1")
+    assert (450 in read_members(site.host.cfs)["team"]) == site.config(450).exists() == (not can_leave)
+
+
+def test_failed_restore_leaves_the_pool(site):
+    join = partial(site.api, "PUT", "/pools", poolid="team", vms="450")
+    before = site.state()
+    with joining_pool(join), pytest.raises(ZeroDivisionError), Replacement(site.host, 450, None).pending():
+        _ = 1 / (450 not in read_members(site.host.cfs)["team"])
+    assert site.state() == before
+
+
+def test_unreferenced_volume_stops_counting_when_its_guest_is_destroyed(site):
+    site.limit(disk=4)
+    site.create(330)
+    site.api("POST", CONTENT, vmid=330, filename="vm-330-disk-5.raw", size="1G")
+    assert site.used("disk") == 3
+    site.api("DELETE", f"{VMS}/330", **{"destroy-unreferenced-disks": 1})
+    assert site.used("disk") == 2

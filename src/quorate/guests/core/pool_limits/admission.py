@@ -46,11 +46,11 @@ def admission(host: Host, vmid: int, pool: str | None = None) -> Iterator[None]:
         request.finish()
 
 
-def admitted(work: Callable[[Host, int], object], pool: str | None = None) -> Callable[[Host, int], None]:
+def admitted(work: Callable[[Host, int], object]) -> Callable[[Host, int], None]:
     """Return a task's ``work`` inside an `admission`."""
 
     def run(host: Host, vmid: int) -> None:
-        with admission(host, vmid, pool):
+        with admission(host, vmid):
             work(host, vmid)
 
     return run

@@ -14,9 +14,14 @@ from quorate.schema import Context
 from quorate.storage.archive_names import backup_file, parse_backup_name
 
 
+def is_claim(ctx: Context, vmid: int) -> bool:
+    """Return whether only a new guest's pool would give the caller access to the backups of this VMID."""
+    return not Caller.of(ctx).may(f"/vms/{vmid}", "VM.Backup")
+
+
 def record_claim(ctx: Context, vmid: int) -> None:
     """Call before a new guest joins its pool, which gives the caller privileges on a VMID of their choice."""
-    if not Caller.of(ctx).may(f"/vms/{vmid}", "VM.Backup"):
+    if is_claim(ctx, vmid):
         change_periods(Cfs(ctx.settings), vmid, lambda periods: owners.after_claim(periods, int(time.time())))
 
 

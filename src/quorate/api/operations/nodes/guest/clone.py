@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorate.api.operations.nodes.guest.common import GuestApi, add_to_pool, bandwidth_limit, require_pool
-from quorate.api.operations.nodes.guest.creation import require_unclaimed
+from quorate.api.operations.nodes.guest.common import GuestApi, bandwidth_limit, require_pool
+from quorate.api.operations.nodes.guest.creation import entering_pool, require_unclaimed
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.cloning import CloneRequest
 from quorate.guests.core.config.store import taken
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.pool_limits.admission import admission
 from quorate.guests.workflows.clone import clone_guest, section_to_clone
 from quorate.guests.workflows.registry import TYPES
 from quorate.node.host import Host
@@ -58,10 +57,8 @@ def clone_handler(api: GuestApi, authorize: Callable[[Context, str, KeyValues, s
         )
 
         def work(_host: Host, _vmid: int) -> None:
-            with admission(host, int(newid), pool):
+            with entering_pool(ctx, host, int(newid), pool):
                 clone_guest(guest, int(newid), request)
-                if pool is not None:
-                    add_to_pool(ctx, pool, newid)
 
         return api.run_task(ctx, f"{api.task_prefix}clone", vmid, work)
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -15,13 +16,14 @@ from quorate.api.operations.nodes.guest.backup_owners import pools_of, record_re
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.base.dataclass import dataclass
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.guest_records.identity import end_guest
 from quorate.config.guest import is_true
 from quorate.config.pool_limits import FILE as LIMITS
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.ha_requests import add_to_ha
+from quorate.guests.core.lifecycle import joining_pool
 from quorate.guests.core.managed import find_managed
 from quorate.guests.core.pool_limits.admission import admission
 from quorate.guests.workflows import actions
@@ -55,7 +57,7 @@ def create_permission(restore: str, description: str) -> Named:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewGuest:
-    """What follows the creation or restore of a guest: its pool, HA, and the first start."""
+    """The options of a creation or restore that both types share: the pool, HA, and the first start."""
 
     ctx: Context
     kind: str
@@ -81,9 +83,7 @@ class NewGuest:
             require_leaving(self.ctx, {int(vmid)} & cfs.guests_fresh().keys(), target=self.pool)
 
     def after_create(self, host: Host, vmid: int, steps: Iterable[Callable[[Host, int], None]] = ()) -> None:
-        """``steps`` run once the guest is in its pool, so that the caller has access even if one fails."""
-        if self.pool is not None:
-            add_to_pool(self.ctx, self.pool, str(vmid))
+        """Run the type's own ``steps``, then add the guest to HA and start it."""
         for step in steps:
             step(host, vmid)
         if self.ha_managed:
@@ -99,7 +99,39 @@ class NewGuest:
             rest = replace(self, ha_managed=False, start=False)
         elif self.ha_managed and find_managed(host, self.kind, vmid) is not None:
             rest = replace(self, ha_managed=False)
+        if self.pool is not None and self.pool not in pools_of(self.ctx, vmid):  # it has replaced a guest
+            add_to_pool(self.ctx, self.pool, str(vmid))
         rest.after_create(host, vmid)
+
+
+@contextmanager
+def entering_pool(ctx: Context, host: Host, vmid: int, pool: str | None) -> Iterator[None]:
+    """Admit the guest that the block creates to ``pool``, which it joins as soon as it has its VMID."""
+    with ExitStack() as stack:
+        stack.enter_context(admission(host, vmid, pool))
+
+        def release_claim() -> None:
+            with suppress(CfsError):  # the claim only restricts access to older backups
+                if vmid not in host.cfs.guests_fresh():
+                    record_release(ctx, vmid)
+
+        def join(pool: str) -> None:
+            stack.callback(release_claim)
+            add_to_pool(ctx, pool, str(vmid))
+
+        if pool is not None:
+            stack.enter_context(joining_pool(partial(join, pool)))
+        yield
+
+
+def in_pool(ctx: Context, work: Callable[[Host, int], None], pool: str | None) -> Callable[[Host, int], None]:
+    """Return a task's ``work`` inside `entering_pool`."""
+
+    def run(host: Host, vmid: int) -> None:
+        with entering_pool(ctx, host, vmid, pool):
+            work(host, vmid)
+
+    return run
 
 
 def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha_managed: bool) -> None:

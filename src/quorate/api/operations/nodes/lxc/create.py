@@ -10,13 +10,13 @@ from quorate.api.operations.nodes.guest.creation import (
     NewGuest,
     create_permission,
     destroy_in_task,
+    in_pool,
 )
 from quorate.api.operations.nodes.lxc.common import API, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore, taken
-from quorate.guests.core.pool_limits.admission import admitted
 from quorate.guests.lxc import create, credentials, destroy
 from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.config.catalog import OPTIONS, config_values
@@ -96,7 +96,7 @@ def _create(
         )
         new.after_create(host, number, [make_template] if is_template else [])
 
-    return run_task(ctx, "vzcreate", vmid, admitted(work, pool), exists=False)
+    return run_task(ctx, "vzcreate", vmid, in_pool(ctx, work, pool), exists=False)
 
 
 def _logins(password: str | None, keys: str | None) -> credentials.Logins:

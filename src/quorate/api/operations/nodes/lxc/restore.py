@@ -10,8 +10,9 @@ from functools import partial
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import resolve_archive, restore_identity
-from quorate.api.operations.nodes.guest.backup_owners import record_restore
+from quorate.api.operations.nodes.guest.backup_owners import is_claim, record_restore
 from quorate.api.operations.nodes.guest.config_rights import refused_differences, require_differences
+from quorate.api.operations.nodes.guest.creation import in_pool
 from quorate.api.operations.nodes.lxc.common import checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privileged
 from quorate.api.operations.nodes.storage.access import authorize
@@ -20,7 +21,6 @@ from quorate.backup.source import BackupError
 from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.comparison import Refusal, with_fallbacks
 from quorate.guests.core.config.store import ConfigStore, taken
-from quorate.guests.core.pool_limits.admission import admitted
 from quorate.guests.lxc import create
 from quorate.guests.lxc.config.catalog import checked_text
 from quorate.guests.lxc.config.compared_config import IMAGE_KEYS, RAW
@@ -54,6 +54,7 @@ def start_restore(
         create.check_replaceable(config)
     request = replace(request, overwrite=conflict is not None)  # not one that appears before the task starts
     path = resolve_archive(ctx, archive, config.vmid)
+    claims_id = pool is not None and is_claim(ctx, int(vmid))
     with ExitStack() as stack:
         inherited = [os.dup(0)] if path is None else []  # a task's own standard input is empty
         for fd in inherited:
@@ -64,11 +65,11 @@ def start_restore(
                 os.dup2(fd, 0)
             restore_container(host, number, path, request, authority)
             restore_identity(host, number, path, is_new=conflict is None, volume=archive)
-            if conflict is None:
+            if conflict is None and not claims_id:
                 record_restore(ctx, number, archive)
             then(host, number)
 
-        return run_task(ctx, "vzrestore", vmid, admitted(work, pool), exists=False, keep=inherited)
+        return run_task(ctx, "vzrestore", vmid, in_pool(ctx, work, pool), exists=False, keep=inherited)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from quorate.api.operations.nodes.guest.creation import (
     NewGuest,
     create_permission,
     destroy_in_task,
+    in_pool,
 )
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
@@ -17,7 +18,6 @@ from quorate.api.operations.nodes.qemu.common import API, VMID, WORKING_STORAGE,
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.guests.core import references
-from quorate.guests.core.pool_limits.admission import admitted
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
 from quorate.guests.qemu.config.configuration import read_config, taken
@@ -76,7 +76,7 @@ def _create(
         if is_template:
             make_template(host, number)
 
-    return run_task(ctx, "qmcreate", vmid, admitted(work, pool), exists=False)
+    return run_task(ctx, "qmcreate", vmid, in_pool(ctx, work, pool), exists=False)
 
 
 def _destroy(

@@ -10,9 +10,10 @@ from functools import partial
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import resolve_archive, restore_identity
-from quorate.api.operations.nodes.guest.backup_owners import record_restore
+from quorate.api.operations.nodes.guest.backup_owners import is_claim, record_restore
 from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import refused_differences
+from quorate.api.operations.nodes.guest.creation import in_pool
 from quorate.api.operations.nodes.qemu.common import run_task
 from quorate.api.operations.nodes.qemu.rights import require_difference
 from quorate.api.operations.nodes.storage.access import authorize
@@ -20,7 +21,6 @@ from quorate.backup.source import BackupError
 from quorate.backup.vm.replacement import replaceable_config
 from quorate.backup.vm.restore import RestoreOptions, restore_vm
 from quorate.guests.core.config.comparison import Refusal, settings_only, with_fallbacks
-from quorate.guests.core.pool_limits.admission import admitted
 from quorate.guests.qemu.config.drives import DISKS, VOLUMES, Drive
 from quorate.guests.qemu.config.validation import value_problems
 from quorate.guests.qemu.options import OPTIONS
@@ -54,6 +54,7 @@ def start_restore(
     if options.storage is not None:
         authorize(ctx, options.storage, Access.ALLOCATE)
     path = resolve_archive(ctx, archive, int(vmid))
+    claims_id = pool is not None and is_claim(ctx, int(vmid))
     with ExitStack() as stack:
         inherited = [os.dup(0)] if path is None else []  # a task's own standard input is empty
         for fd in inherited:
@@ -64,11 +65,11 @@ def start_restore(
                 os.dup2(fd, 0)
             restore_vm(host, number, path, options, authority)
             restore_identity(host, number, path, is_new=is_new, volume=archive)
-            if is_new:
+            if is_new and not claims_id:
                 record_restore(ctx, number, archive)
             then(host, number)
 
-        return run_task(ctx, "qmrestore", vmid, admitted(work, pool), exists=False, keep=inherited)
+        return run_task(ctx, "qmrestore", vmid, in_pool(ctx, work, pool), exists=False, keep=inherited)
 
 
 class _CallerAuthority:
