@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -40,14 +40,19 @@ def require_same_storage(
                 disks.setdefault(name, {})[volid] = volume
     for name, volumes in disks.items():
         try:
-            with challenge(storages.driver(name), list(volumes.values())) as proof:
-                if proof is not None:
-                    _prove(Remote(host, node, address, ALIVE), name, proof)
+            prove_storage(host, node, address, name, list(volumes.values()))
         except StorageError as err:
             text = f"node '{host.node}' cannot check that node '{node}' sees the same storage '{name}': {err}"
             if not volumes.keys().isdisjoint(in_use):
                 raise MigrationError(f"{text}. Repair the storage, or stop the guest first") from err
             host.out.warning(text)
+
+
+def prove_storage(host: Host, node: str, address: str, name: str, volumes: Sequence[VolumeName] = ()) -> None:
+    """Raise MigrationError unless ``node`` sees the same shared storage; StorageError if it fails here."""
+    with challenge(Storages(host).driver(name), volumes) as proof:
+        if proof is not None:
+            _prove(Remote(host, node, address, ALIVE), name, proof)
 
 
 def _prove(target: Remote, name: str, proof: Challenge) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.base.errors import raising
+from quorate.base.errors import ClusterError, raising
 from quorate.config.fw.model import guest_file
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.config.keyvalue import KeyValues
@@ -69,6 +69,14 @@ def _require_shared(config: ConfigStore, storages: list[str], node: str) -> None
                 raise GuestError(
                     f"can't clone {label} to node '{node}' ({label} uses local storage '{name}')"
                 )
+    from quorate.guests.migration.protocol import MigrationError  # a clone on this node needs neither
+    from quorate.guests.migration.same_storage import prove_storage
+
+    for name in dict.fromkeys(storages):
+        try:
+            prove_storage(config.host, node, config.host.node_ip(node), name)
+        except (ClusterError, MigrationError, StorageError) as err:
+            raise GuestError(f"can't clone {label} to node '{node}': {err}") from err
 
 
 def _hand_over(clone: Guest, node: str) -> None:

@@ -82,7 +82,7 @@ def _files(driver: DirectoryDriver, volumes: Sequence[VolumeName]) -> Iterator[C
         BackgroundSteps(map(access, [probe])).wait(write_probe.provider(driver.storage), write_probe.TIMEOUT)
 
     def require_volumes(_: Path) -> None:
-        if not any(driver.files.path(volume).exists() for volume in volumes):
+        if volumes and not any(driver.files.path(volume).exists() for volume in volumes):
             raise FileNotFoundError(f"volume '{driver.volid(volumes[0])}' does not exist")
 
     with raising(StorageError, OSError):

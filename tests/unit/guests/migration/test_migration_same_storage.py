@@ -4,6 +4,7 @@ import errno
 import os
 import shutil
 import subprocess
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,11 +12,14 @@ import pytest
 
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs, Member, Members
 from quorate.cluster.remote import Remote
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.same_storage import require_same_storage
 from quorate.node.host import Host
+from quorate.schema import ApiError
 from quorate.storage.identity.proof import device_difference
+from tests.support.guests.vm_api import api as api, create, text_of
 
 DISK = "shared:100/vm-100-disk-0.raw"
 
@@ -36,7 +40,7 @@ def pair(tmp_path, monkeypatch):
     shutil.copytree(tmp_path / "data", tmp_path / "copy")
 
     def run(_, *words, timeout):
-        script = " ".join(words).replace(str(tmp_path / "data"), str(tmp_path / pair.sees))
+        script = " ".join(words).replace(str(tmp_path / pair.prefix), str(tmp_path / pair.sees))
         environment = {"PATH": f"{tmp_path}/bin:/usr/bin:/bin"}
         done = subprocess.run(
             ["sh", "-c", script], capture_output=True, text=True, env=environment, check=True
@@ -48,7 +52,7 @@ def pair(tmp_path, monkeypatch):
         require_same_storage(host, "n2", "n2", volids, in_use=volids if running else ())
 
     monkeypatch.setattr(Remote, "run", run)
-    pair = SimpleNamespace(sees="data", check=check)
+    pair = SimpleNamespace(prefix="data", sees="data", check=check)
     return pair
 
 
@@ -94,3 +98,21 @@ def test_only_a_stopped_guest_may_leave_a_node_that_lacks_its_disk(pair, tmp_pat
 )
 def test_devices_are_compared_by_uuid_and_wwid(theirs, is_same):
     assert (device_difference("device A naa.1", theirs) is None) == is_same
+
+
+def test_clone_is_refused_for_a_node_that_sees_a_copy(pair, api, tmp_path, monkeypatch):
+    monkeypatch.setattr(Host, "node_ip", lambda _, node: node)
+    (api.settings.mountpoint / "storage.cfg").write_text(
+        "dir: disks\n path /data\n shared 1\n content images\n"
+    )
+    api.settings.at("/data").symlink_to(tmp_path / "data")
+    create(api, vmid="200")
+    clone = partial(api, "POST", "/nodes/n1/qemu/200/clone", newid="201", target="n2")
+    monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, {"n2": Member(2, online=True)}))
+    pair.prefix, pair.sees = "root/data", "copy"
+    with pytest.raises(ApiError, match="'n2' does not see the same storage 'disks'"):
+        clone()
+    assert not (tmp_path / "data/images/201").exists()
+    pair.sees = "data"
+    clone()
+    assert "disks:201/" in text_of(api, 201, "n2")
