@@ -54,12 +54,13 @@ def write_file(
 
 
 @contextlib.contextmanager
-def replacing(path: Path) -> Iterator[int]:
+def replacing(path: Path, mode: int | None = None) -> Iterator[int]:
     """Yield the descriptor of a file that replaces ``path`` if the block succeeds. Raises OSError.
 
-    The block must flush it. It gets the permissions of the file that it replaces, within the umask.
+    The block must flush it. Without ``mode``, it gets that of the file that it replaces, within the umask.
     """
-    mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
+    if mode is None:
+        mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
     with _in_place_of(path, lambda temporary: _create(temporary, mode)) as (temporary, fd):
         try:
             yield fd

@@ -278,6 +278,12 @@ def test_push_and_pull_stay_inside_the_container(ct):
     assert ct.sh("stat -c '%u %g %a' /root/secret") == "7 9 640"
     ct.pct("pull", "/tmp/link", "/root/copy")
     assert ct.node.read_file("/root/copy") == "uploaded"
+    assert ct.node.run(["stat", "-c", "%a", "/root/copy"]).stdout.strip() == "640"
+    ct.sh("echo old > /tmp/old; chmod 755 /tmp/old")
+    ct.node.run(["chmod", "600", "/root/upload"])
+    for name in ("new", "old"):
+        ct.pct("push", "/root/upload", f"/tmp/{name}")
+    assert ct.sh("stat -c %a /tmp/new /tmp/old").split() == ["600", "700"]
 
 
 def test_container_whose_config_was_moved_does_not_start_twice(ct, lab):

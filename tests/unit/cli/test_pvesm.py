@@ -97,7 +97,7 @@ def test_streams(pvesm, tmp_path):
     file = tmp_path / "stream"
     volid = "data:106/vm-106-disk-0.raw"
     assert pvesm("export", volid, "raw+size", str(file)) == ""
-    assert file.stat().st_size == MIB + 8
+    assert (file.stat().st_size, file.stat().st_mode & 0o777) == (MIB + 8, 0o600)
     assert "already exists" in pvesm("import", volid, "raw+size", str(file), status=255)
     out = pvesm("import", volid, "raw+size", str(file), "-allow-rename", "1")
     assert out == "successfully imported 'data:106/vm-106-disk-1.raw'\n"

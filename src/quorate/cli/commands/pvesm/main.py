@@ -321,7 +321,7 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
         with ExitStack() as stack:
             with _opening(target):
                 if _is_replaceable(target):
-                    fd = stack.enter_context(replacing(target.resolve()))
+                    fd = stack.enter_context(replacing(target.resolve(), 0o600))
                 else:
                     fd = stack.enter_context(target.open("wb")).fileno()
             send(fd)

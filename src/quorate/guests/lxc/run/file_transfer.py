@@ -12,7 +12,7 @@ import stat
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.store import ConfigStore
@@ -27,6 +27,7 @@ IDLE_TIMEOUT: Final = 120.0
 """Seconds without any data."""
 MAX_ACCOUNTS: Final = 1 << 24
 """Bytes of a container's passwd or group file."""
+_OTHERS_READ: Final = stat.S_IRGRP | stat.S_IROTH
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,12 +42,15 @@ class Attributes:
 def push(host: Host, vmid: int, source: Path, destination: str, attributes: Attributes) -> None:
     with ExitStack() as stack:
         stack.callback(os.close, reader := _open_on_node(source, os.O_RDONLY))
-        if stat.S_ISDIR(os.fstat(reader).st_mode):
+        if stat.S_ISDIR(source_mode := os.fstat(reader).st_mode):
             raise GuestError(f"'{source}' is a directory: copy it with tar and 'pct exec'")
 
         def work() -> None:
             owner = _account("passwd", attributes.user), _account("group", attributes.group)
-            writer = _open_inside(destination, os.O_WRONLY | os.O_CREAT, _creation_mode(attributes))
+            writer = _open_inside(
+                destination, os.O_WRONLY | os.O_CREAT, _creation_mode(attributes, source_mode)
+            )
+            _restrict(writer, attributes, source_mode)
             _copy(reader, writer, owner, attributes.mode)
 
         _run_inside(host, vmid, work, reader)
@@ -54,10 +58,12 @@ def push(host: Host, vmid: int, source: Path, destination: str, attributes: Attr
 
 def pull(host: Host, vmid: int, source: str, destination: Path, attributes: Attributes) -> None:
     owner = _node_ids(attributes)
-    _run_inside(host, vmid, lambda: os.close(_open_inside(source, os.O_RDONLY)))  # before creating anything
+    # This also fails before anything is created
+    source_mode = int(_run_inside(host, vmid, lambda: os.fstat(_open_inside(source, os.O_RDONLY)).st_mode))
     with ExitStack() as stack:
-        writer = _open_on_node(destination, os.O_WRONLY | os.O_CREAT, _creation_mode(attributes))
+        writer = _open_on_node(destination, os.O_WRONLY | os.O_CREAT, _creation_mode(attributes, source_mode))
         stack.callback(os.close, writer)
+        _restrict(writer, attributes, source_mode)
         _run_inside(host, vmid, lambda: _copy(_open_inside(source, os.O_RDONLY), writer), writer)
         try:
             _set_attributes(writer, owner, attributes.mode)
@@ -65,7 +71,7 @@ def pull(host: Host, vmid: int, source: str, destination: Path, attributes: Attr
             raise GuestError(f"unable to set the owner and mode of '{destination}': {err.strerror}") from err
 
 
-def _run_inside(host: Host, vmid: int, work: Callable[[], None], *keep: int) -> None:
+def _run_inside(host: Host, vmid: int, work: Callable[[], object], *keep: int) -> Any:
     ids = id_map(ConfigStore(host, vmid, "lxc").read().current)
     progress, since = b"", host.clock.monotonic()
 
@@ -77,12 +83,25 @@ def _run_inside(host: Host, vmid: int, work: Callable[[], None], *keep: int) -> 
             raise GuestError(f"the copy made no progress for {IDLE_TIMEOUT:g} s")
 
     with pinned_init(host, vmid) as init:
-        run_confined(init.pid, ids, work, timeout=None, keep=keep, watch=watch)
+        return run_confined(init.pid, ids, work, timeout=None, keep=keep, watch=watch)
 
 
-def _creation_mode(attributes: Attributes) -> int:
-    """A file that is to be private must not be readable while it is written."""
-    return 0o644 if attributes.mode is None else 0o600
+def _creation_mode(attributes: Attributes, source_mode: int) -> int:
+    """A file that is to be private must not be readable while it is written. No copy becomes executable."""
+    return 0o600 | (source_mode & _OTHERS_READ if attributes.mode is None else 0)
+
+
+def _restrict(writer: int, attributes: Attributes, source_mode: int) -> None:
+    """Close an existing destination to the group and to others, if the copy is to be closed to them."""
+    wanted, mode = source_mode if attributes.mode is None else attributes.mode, os.fstat(writer).st_mode
+    closed = sum(bits for bits in (stat.S_IRWXG, stat.S_IRWXO) if not wanted & bits)
+    if stat.S_ISREG(mode) and mode & closed:
+        try:
+            os.fchmod(writer, stat.S_IMODE(mode) & ~closed)
+        except OSError as err:
+            raise GuestError(
+                f"unable to make the destination as private as the source: {err.strerror}"
+            ) from err
 
 
 def _open_on_node(path: Path, flags: int, mode: int = 0) -> int:
