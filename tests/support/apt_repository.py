@@ -15,11 +15,18 @@ def stanza(name, version, **more):
     return "".join(f"{key}: {value}\n" for key, value in fields.items()) + "\n"
 
 
-def publish(settings, *packages):
-    """Write the repository's indexes; ``packages``: name, version, dependencies."""
+def publish(settings, *packages, **fields):
+    """Write the repository's indexes; ``packages``: name, version, dependencies; ``fields``: by name."""
     directory = settings.at("/repo")
     index = "".join(
-        stanza(name, version, Filename=f"./{name}.deb", Size=1, **({"Depends": needs} if needs else {}))
+        stanza(
+            name,
+            version,
+            Filename=f"./{name}.deb",
+            Size=1,
+            **({"Depends": needs} if needs else {}),
+            **fields.get(name, {}),
+        )
         for name, version, needs in packages
     ).encode()
     (directory / "Packages").write_bytes(index)

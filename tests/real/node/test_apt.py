@@ -111,6 +111,28 @@ def test_output_settings_of_the_node_do_not_hide_a_held_package(api, setting):
     assert Installer(Host(settings=api.settings, node="n1")).changes().kept_back == ["corosync"]
 
 
+@pytest.mark.parametrize(
+    ("before", "replaces", "removals"),
+    [
+        ("", "helper, absent", ["helper"]),
+        ("", "helper (<< 3)", ["helper"]),
+        ("", "helper (<< 2)", []),
+        ("", "split (<< 2)", []),
+        ("helper", "helper", []),
+    ],
+)
+def test_package_that_an_update_newly_replaces_is_planned_as_a_removal(api, before, replaces, removals):
+    installed = {"Status": "install ok installed"}
+    api.settings.at("/var/lib/dpkg/status").write_text(
+        stanza("tool", "1", **installed, **({"Replaces": before} if before else {}))
+        + stanza("helper", "2", **installed)
+        + stanza("split", "1", **installed)
+    )
+    publish(api.settings, ("tool", "2", ""), ("split", "2", ""), tool={"Replaces": replaces})
+    api("POST", f"{APT}/update")
+    assert Installer(Host(settings=api.settings, node="n1")).changes().removals == removals
+
+
 @pytest.mark.parametrize("name", ["Download-Only", "Simulate", "Print-URIs", "Fix-Missing"])
 def test_installation_overrides_settings_that_let_apt_succeed_without_installing(api, name):
     api.settings.at("/etc/apt/apt.conf.d/99own").write_text(f"APT::Get::{name} 1;\n")

@@ -14,7 +14,7 @@ from quorate.base.process.commands import CommandError
 from quorate.node.apt.changes import Changes
 from quorate.node.apt.dpkg import is_interrupted, unfinished_packages
 from quorate.node.apt.job import AptJob
-from quorate.node.apt.packages import required_space
+from quorate.node.apt.packages import replaced_packages, required_space
 from quorate.node.apt.parsers import PLAIN_OUTPUT, parse_errors, parse_kept_files
 from quorate.node.host import Host
 
@@ -56,6 +56,9 @@ class Installer:
         except CommandError as err:
             reason = "; ".join(parse_errors(err.stderr)) or err.reason
             raise ClusterError(f"APT cannot plan the update: {reason}") from err
+        files = {self._name_and_version(file)[0]: file for file in self._files}
+        replaced = replaced_packages(self._host.run, changes.upgrades, files)
+        changes = replace(changes, removals=sorted({*changes.removals, *replaced}))
         # APT does not read the journal of an interrupted dpkg
         unlisted = {*unfinished_packages(self._host)} - {*changes.names, *changes.removals}
         return replace(changes, unconfigured=sorted({*changes.unconfigured, *unlisted}))

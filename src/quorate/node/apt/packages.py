@@ -5,12 +5,20 @@ Everything raises CommandError.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.process.commands import CommandError, Runner
-from quorate.node.apt.parsers import Stanza, Upgrade, parse_origins, parse_simulation, parse_stanzas
+from quorate.node.apt.parsers import (
+    Stanza,
+    Upgrade,
+    parse_origins,
+    parse_relations,
+    parse_simulation,
+    parse_stanzas,
+)
 
 CLUSTER_PACKAGES: Final = (
     "quorate",
@@ -100,6 +108,40 @@ def required_space(run: Runner, upgrades: Sequence[Upgrade]) -> int:
         (stanza.get(key), unit) for stanza in stanzas for key, unit in (("Size", 1), ("Installed-Size", 1024))
     )
     return sum(int(text) * unit for text, unit in sizes if text.isdecimal())
+
+
+def replaced_packages(run: Runner, upgrades: Sequence[Upgrade], files: Mapping[str, Path]) -> set[str]:
+    """Return the installed packages that an update newly ``Replaces``. ``files``: local ones, by package.
+
+    dpkg drops a package whose files are all overwritten, and APT's simulation does not show that.
+    """
+    remote = [f"{each.package}={each.new}" for each in upgrades if each.package not in files]
+    fields = {each.get("Package"): each.get("Replaces") for each in (_show(run, remote) if remote else ())}
+    for name in files.keys() & {each.package for each in upgrades}:
+        fields[name] = run(["dpkg-deb", "--field", str(files[name]), "Replaces"]).stdout
+    if not any(fields.values()):
+        return set()
+    columns = "${db:Status-Status}\t${Package}\t${Version}\t${Replaces}\n"
+    listing = run(["dpkg-query", "--show", f"--showformat={columns}"], timeout=QUERY_TIMEOUT).stdout
+    rows = [line.split("\t")[1:] for line in listing.splitlines() if line.startswith("installed\t")]
+    known = {name: parse_relations(replaces) for name, _, replaces in rows}
+    # A package that is updated too gets its own files back
+    versions = {name: version for name, version, _ in rows}
+    for each in upgrades:
+        versions.pop(each.package.partition(":")[0], None)
+
+    def applies(name: str, operator: str, version: str) -> bool:
+        argv = ["dpkg", "--compare-versions", versions.get(name, ""), operator, version]
+        return name in versions and (not operator or run(argv, check=False).status == 0)
+
+    def replaced(relations: Iterable[tuple[str, str, str]]) -> set[str]:
+        return {relation[0] for relation in relations if applies(*relation)}
+
+    return {
+        name
+        for package, field in fields.items()
+        for name in replaced(parse_relations(field)) - replaced(known.get(package, ()))
+    }
 
 
 def _describe(run: Runner, upgrades: Sequence[Upgrade]) -> list[Package]:

@@ -13,6 +13,7 @@ PLAIN_OUTPUT: Final = ("-oquiet=1", "-oAPT::Get::Show-Versions=0")
 _FIELD: Final = re.compile(r"([!-9;-~]+)\s*:(.*)")
 _INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILINE)
 _REMOVE: Final = re.compile(r"^(?:Remv|Purg) ([^\s:]+)", re.MULTILINE)
+_RELATION: Final = re.compile(r"([^\s,:(]+)(?::[^\s,(]+)?\s*(?:\(\s*([<=>]+)\s*([^\s)]+)\s*\))?")
 _CONFIGURE: Final = re.compile(r"^Conf (\S+) ", re.MULTILINE)
 _SECURITY: Final = re.compile(r"^Inst (\S+) [^(\n]*\([^)\n]*(?i:-security)", re.MULTILINE)
 _KEPT_BACK: Final = re.compile(r"^The following packages have been kept back:((?:\n .*)+)", re.MULTILINE)
@@ -76,6 +77,11 @@ def parse_simulation(text: str) -> list[Upgrade]:
 def parse_removals(text: str) -> list[str]:
     """Return the packages that ``apt-get --simulate`` would remove."""
     return sorted(set(_REMOVE.findall(text)))
+
+
+def parse_relations(text: str) -> list[tuple[str, str, str]]:
+    """Return the name of each entry in a field such as ``Replaces``, and its operator and version, if any."""
+    return _RELATION.findall(text)
 
 
 def parse_unconfigured(text: str) -> list[str]:
