@@ -7,9 +7,13 @@ from __future__ import annotations
 
 from quorate.cfs.client import Cfs
 from quorate.cfs.ha_timers import read_settings, read_timers
-from quorate.config.availability.ha_state import AgentStatus, parse_agent_status
+from quorate.config.availability.ha_state import PROTOCOL, AgentStatus, parse_agent_status
 from quorate.config.availability.ha_timers import MANAGER_LOCK, PAUSED, LockTimers, agent_lock
+from quorate.ha.engine.fencer import RACE_SECONDS, SETTLE_SECONDS, foreign_agents
 from quorate.ha.engine.timing import LOCK_LIFETIME
+from quorate.ha.engine.view import ClusterView
+from quorate.ha.engine.what_if import Outage
+from quorate.ha.fencing.status import READY_KEY
 
 
 def fence_wait(cfs: Cfs, node: str) -> int:
@@ -18,6 +22,31 @@ def fence_wait(cfs: Cfs, node: str) -> int:
     if read_settings(cfs) is None:
         return standard
     return max((timers.fence_wait or standard for timers in node_timers(cfs, node)), default=standard)
+
+
+def power_fence_wait(view: ClusterView, outage: Outage, stall: float) -> float | None:
+    """Return the seconds until the failed nodes' devices are told to switch off; None if they never are.
+
+    ``stall``: what Corosync takes to drop them. `hold_off` can make it longer.
+    """
+    if not outage.nodes <= outage.powered_off or foreign_agents(view):
+        return None
+    yields = not outage.trust.majority and not outage.trust.contested and min(view.members) in outage.nodes
+    return stall + view.config.settings.fence_delay + (RACE_SECONDS if yields else 0)
+
+
+def hold_off(cfs: Cfs, view: ClusterView, failed: str) -> float:
+    """Return the seconds until the first of the other nodes is ready to power-fence."""
+    published = cfs.status_of_all(READY_KEY)
+
+    def remaining(node: str) -> float:
+        if (ready_at := published.get(node, b"").rstrip(b"\0")).isdigit():
+            return min(max(int(ready_at) - view.wall_time, 0), SETTLE_SECONDS)
+        # Up to 0.5 a CRM publishes nothing. A newer one is only just starting.
+        return 0 if node in view.agents and view.agents[node].protocol < PROTOCOL else SETTLE_SECONDS
+
+    others = (node for node, online in view.members.items() if online and node != failed)
+    return min(map(remaining, others), default=0)
 
 
 def why_not_fast(cfs: Cfs, node: str, *, planned: bool = False) -> str | None:

@@ -19,7 +19,7 @@ from quorate.ha.engine.what_if import Forecast, Outage, what_if
 from quorate.ha.fencing.status import FencingStatus, read_fencing_status
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.ha.guest_facts import GuestFacts
-from quorate.ha.stall_time import check_stall, query_stall
+from quorate.ha.stall_time import Stall, check_stall, query_stall
 from quorate.ha.view_reader import ViewReader
 from quorate.ha.watchdog.protocol import CLIENT_TIMEOUT
 from quorate.ha.watchdog.state import read_status
@@ -88,12 +88,16 @@ class Preview:
         return Votes(ballot, count)
 
     @cached_property
+    def stall(self) -> Stall:
+        return query_stall(self._host)
+
+    @cached_property
     def timing_problem(self) -> str | None:
         """Why Corosync is too slow for the watchdog, judged by this node's values; None if it is not."""
         if len(self.view.members) < 2:
             return None
         status = read_status(self._host.settings)
-        return check_stall(query_stall(self._host), (status and status.client_timeout) or CLIENT_TIMEOUT)
+        return check_stall(self.stall, (status and status.client_timeout) or CLIENT_TIMEOUT)
 
     def endangered_nodes(self, forecast: Forecast) -> tuple[str, ...]:
         """Return the nodes that keep quorum, but may be reset before Corosync has dropped the failed ones."""

@@ -14,8 +14,8 @@ from quorate.guests.core.replicas.jobs import job_to, jobs_of
 from quorate.guests.core.replicas.records import read_replica, unrecorded_targets
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.ha.engine.placement.start_order import start_times
-from quorate.ha.engine.what_if import GuestForecast
-from quorate.ha.failover_time import fence_wait
+from quorate.ha.engine.what_if import GuestForecast, Outage
+from quorate.ha.failover_time import fence_wait, hold_off, power_fence_wait
 from quorate.ha.status import is_fresh
 from quorate.protection import answers
 from quorate.protection.answers import Answer, ReplicaUse
@@ -24,8 +24,6 @@ from quorate.protection.snapshot import Snapshot
 
 START_SECONDS: Final = 6
 """For one start. A node starts ``max_workers`` guests at a time."""
-POWER_FENCE_SECONDS: Final = 10
-"""For Corosync to drop the node, and its BMC to confirm that it is off."""
 FULL_SHARE: Final = 0.99
 
 
@@ -35,6 +33,8 @@ class Failovers:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._nodes: dict[str, tuple[dict[str, GuestForecast], dict[str, int]]] = {}
+        self._hold_offs: dict[str, int] = {}
+        """By node: the part of its guests' time that is due to power fencing's hold-off."""
 
     def answer(self, vmid: int) -> Answer:
         snapshot = self._snapshot
@@ -70,6 +70,9 @@ class Failovers:
                     reasons.append(f"its replica's node {job.target} is in maintenance")
             return answers.stays_down("; ".join(reasons))
         answer = self._on_target(vmid, forecast, forecast.target, seconds[sid])
+        if (extra := self._hold_offs.get(guest.node)) and "seconds" in answer.details:
+            later = f"in about {seconds[sid] - extra} s once power fencing has settled"
+            answer = replace(answer, text=f"{answer.text}; {later}")
         return self._with_start_checks(answer, vmid, forecast.target, forecast.candidates)
 
     def _with_start_checks(self, answer: Answer, vmid: int, target: str, candidates: Sequence[str]) -> Answer:
@@ -133,8 +136,7 @@ class Failovers:
         """Return the fate of a node's guests by SID, and the seconds until each one runs again."""
         if node not in self._nodes:
             forecast = self._snapshot.forecast(node)
-            has_switch = node in forecast.outage.powered_off and not self._snapshot.preview.fencing.problems
-            wait = POWER_FENCE_SECONDS if has_switch else fence_wait(self._snapshot.cfs, node)
+            wait = self._fence_time(node, forecast.outage)
             preview = self._snapshot.preview
             starts = start_times(
                 {
@@ -149,6 +151,18 @@ class Failovers:
             seconds = {each.sid: round(wait + starts.get(each.sid, 0)) for each in forecast.guests}
             self._nodes[node] = {each.sid: each for each in forecast.guests}, seconds
         return self._nodes[node]
+
+    def _fence_time(self, node: str, outage: Outage) -> float:
+        """Return the seconds from a node's failure until its guests may be recovered."""
+        cfs, preview = self._snapshot.cfs, self._snapshot.preview
+        by_watchdog = fence_wait(cfs, node)
+        if node not in outage.powered_off or preview.fencing.problems:
+            return by_watchdog
+        by_power = power_fence_wait(preview.view, outage, preview.stall.membership_ms / 1000)
+        if by_power is None or by_power >= by_watchdog:
+            return by_watchdog
+        self._hold_offs[node] = max(0, round(hold_off(cfs, preview.view, node) - by_power))
+        return by_power + self._hold_offs[node]
 
     def _replica(self, vmid: int, node: str, target: str) -> ReplicaUse | None:
         snapshot, cfs = self._snapshot, self._snapshot.cfs

@@ -5,10 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.config.availability import ha_timers
+from quorate.config.availability.ha_model import HaSettings
 from quorate.config.availability.ha_state import AgentStatus, dump_agent_status
 from quorate.config.availability.ha_timers import MANAGER_LOCK, FastSettings, LockTimers, agent_lock
 from quorate.doctor.checks.ha import check_fast_failover
-from quorate.ha.failover_time import fence_wait, why_not_fast
+from quorate.ha.failover_time import fence_wait, hold_off, power_fence_wait, why_not_fast
+from tests.support.cluster.what_if import NOW, Cluster
 
 
 class Files(dict):
@@ -65,3 +67,27 @@ def test_implausible_wait_is_not_used(cfs, wait):
 def test_damaged_settings_are_reported(cfs, content):
     cfs[ha_timers.SETTINGS_FILE] = content
     assert "damaged" in why_not_fast(cfs, "n1")
+
+
+def test_power_fence_waits_for_corosync_the_delay_and_a_race():
+    cluster = Cluster(settings=HaSettings(fence_delay=20))
+    assert power_fence_wait(cluster.view, cluster.votes.outage(["n1"], ["n1"]), 8) == 28
+    assert power_fence_wait(cluster.view, cluster.votes.outage(["n1"], []), 8) is None
+    cluster.agent("n2", protocol=0)
+    assert power_fence_wait(cluster.view, cluster.votes.outage(["n1"], ["n1"]), 8) is None
+    pair = Cluster(("n1", "n2"), needed=1)
+    assert [power_fence_wait(pair.view, pair.votes.outage([n], [n]), 8) for n in ("n1", "n2")] == [26, 11]
+
+
+@pytest.mark.parametrize(
+    ("ready_in", "seconds"),
+    [
+        ({"n1": -99, "n2": 25, "n3": 20}, 20),
+        ({"n2": -5, "n3": 20}, 0),
+        ({}, 30),
+        ({"n2": 999, "n3": 999}, 30),
+    ],
+)
+def test_hold_off_ends_with_that_of_the_first_other_node(ready_in, seconds):
+    published = {node: b"%d\0" % (NOW + offset) for node, offset in ready_in.items()}
+    assert hold_off(SimpleNamespace(status_of_all=lambda _: published), Cluster().view, "n1") == seconds

@@ -148,6 +148,11 @@ class Fencer:
         self._published: Mapping[str, str] | None = None
         """None at first: the other nodes keep what this one published before a crash."""
 
+    @property
+    def settles_at(self) -> float | None:
+        """When quorum will have been stable for long enough; None without quorum."""
+        return None if self._quorate_since is None else self._quorate_since + SETTLE_SECONDS
+
     def poll(self, now: float, view: ClusterView) -> Steps[None]:
         """Advance the fencing of every absent node by one step."""
         stalled = self._last_poll is not None and now - self._last_poll > MAX_POLL_GAP
@@ -300,6 +305,11 @@ class Fencer:
             self._published = reasons
 
 
+def foreign_agents(view: ClusterView) -> list[str]:
+    """Return the members whose LRM is that of Proxmox VE. One of them rules out power fencing."""
+    return sorted(name for name, agent in view.agents.items() if name in view.members and not agent.protocol)
+
+
 def _is_absent(node: str) -> Steps[bool]:
     membership = yield from ReadMembership()
     return membership is not None and membership.quorate and node not in membership.members
@@ -323,10 +333,7 @@ def _blocks_recovery(node: str, view: ClusterView) -> bool:
 def _refusal(node: str, view: ClusterView) -> str | None:
     if view.manager is not None and view.manager.disarm is not None:
         return "HA is disarmed"
-    foreign = sorted(
-        name for name, agent in view.agents.items() if name in view.members and not agent.protocol
-    )
-    if foreign:
+    if foreign := foreign_agents(view):
         return f"the LRM of {', '.join(foreign)} only supports fencing by watchdog"
     if node in view.agents and view.agents[node].mode in ("restart", "shutdown"):
         return "it is restarting or shutting down"

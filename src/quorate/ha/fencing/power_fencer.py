@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
 import signal
 import subprocess
@@ -26,7 +27,7 @@ from quorate.ha.fencing.confirmations import forget_powered_off, present_nodes, 
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.errors import FenceError
 from quorate.ha.fencing.prover import Prover
-from quorate.ha.fencing.status import REASONS_KEY
+from quorate.ha.fencing.status import READY_KEY, REASONS_KEY
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.node.host import Host
 
@@ -55,6 +56,7 @@ class PowerFencer:
         """By node, the devices that last reported success."""
         self._idle_until = self._cleanup_due = 0.0
         self._cleaned_for: object = None
+        self._published_for: object = None
 
     def poll(self, now: float, view: ClusterView) -> frozenset[str]:
         """Advance all fencing by one step. ``now`` is monotonic.
@@ -67,6 +69,8 @@ class PowerFencer:
         self._idle_until = now + IDLE_SECONDS
         self._killed = [child for child in self._killed if child.poll() is None]
         drive(self._fencer.poll(now, view), self._perform)
+        with suppress(CfsError):  # the next poll tries again
+            self._publish_hold_off(now, view)
         partition = read_partition()
         if view.quorate and (now >= self._cleanup_due or partition != self._cleaned_for):
             if view.config.settings.power_fencing:
@@ -86,6 +90,15 @@ class PowerFencer:
         for child in self._killed:
             with suppress(subprocess.TimeoutExpired):
                 child.wait(1)
+
+    def _publish_hold_off(self, now: float, view: ClusterView) -> None:
+        if not view.config.settings.power_fencing or (settles_at := self._fencer.settles_at) is None:
+            return
+        pmxcfs_start = self._cfs.changes().starttime
+        if (settles_at, pmxcfs_start) != self._published_for:
+            ready_at = max(self._host.clock.now() + settles_at - now, pmxcfs_start + fencer.SETTLE_SECONDS)
+            self._cfs.status_set(READY_KEY, b"%d" % math.ceil(ready_at))
+            self._published_for = (settles_at, pmxcfs_start)
 
     def _remove_outdated_records(self) -> None:
         if recorded := recorded_nodes(self._cfs):

@@ -19,6 +19,8 @@ from quorate.node.host import Host
 
 REASONS_KEY: Final = "kv/ha-fencing"
 """Under which each CRM publishes its fencer's reasons, as a JSON object by absent node."""
+READY_KEY: Final = "kv/ha-fencing-ready"
+"""Under which each CRM publishes the epoch time at which its fencer's hold-off ends."""
 
 
 @dataclass(frozen=True, slots=True)
