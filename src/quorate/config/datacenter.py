@@ -166,6 +166,11 @@ OPTIONS: Final[dict[str, Parameter]] = {
             "fence-power-on": Boolean(
                 description="Power a node on again after a power fence.", default=False, optional=True
             ),
+            "overcommit": Boolean(
+                description="Recover and move guests also to a node that lacks the memory for them.",
+                default=False,
+                optional=True,
+            ),
         },
     ),
     "http_proxy": _text("Proxy for downloads.", r"http://.*"),

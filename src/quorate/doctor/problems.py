@@ -385,10 +385,10 @@ class Kind(Enum):
     )
     HA_MEMORY = (
         _WARNING,
-        "a node failure would overcommit the memory of other nodes",
+        "after a node failure, the other nodes would lack memory",
         (
-            "HA would start the guests anyway. They may fail to start, or make their new node swap or kill"
-            " processes."
+            "That would keep managed guests down until a node has room. With 'overcommit', HA would start"
+            " them anyway, and their new node may swap or kill processes."
         ),
     )
     HA_COROSYNC_TOO_SLOW = (

@@ -18,6 +18,7 @@ from quorate.config.availability.ha_sections import Format, HaFile
 from quorate.guests.core.config.sizing import current_section
 from quorate.ha.engine.placement.older_nodes import negative_rule_problem
 from quorate.ha.engine.placement.rules import check_node_names, check_rules
+from quorate.ha.fencing.votes import indispensable_nodes, read_vote_config
 from quorate.ha.store import HaStore
 from quorate.schema import parse_boolean
 
@@ -32,10 +33,12 @@ class InvalidRuleError(HaError):
         self.errors = errors
 
 
-def add_resource(store: HaStore, sid: str, values: Values) -> None:
-    """Put an existing guest that is not a template under HA."""
+def add_resource(store: HaStore, sid: str, values: Values, *, force: bool = False) -> None:
+    """Put an existing guest that is not a template under HA. ``force``: skip `check_votes`."""
     with _change(store, "create resource failed"):
         check_guest(store, sid)
+        if not force:
+            check_votes(store, sid, store.owners()[sid])
         _check_group(store, values)
         store.add_resource(sid, _normalize_state(values))
 
@@ -72,6 +75,26 @@ def check_guest(store: HaStore, sid: str) -> None:
     config = current_section(store.text(f"nodes/{guest.node}/{directory}/{vmid}.conf"))
     if parse_boolean(config.get("template", "0")):
         raise HaError(f"resource '{sid}' is a template, which cannot be started; add a clone of it instead")
+
+
+def check_votes(store: HaStore, sid: str, node: str) -> None:
+    """Raise HaError if managing a guest on ``node`` would let another node's failure reset that one.
+
+    A node that already takes part in HA has nothing more to lose. Its LRM stays active for ten minutes after
+    its last resource, so a client can replace that.
+    """
+    config = read_vote_config(store.host)
+    if config is None or not (others := [each for each in indispensable_nodes(config) if each != node]):
+        return
+    agent, owners = store.agents().get(node), store.owners()
+    managed = (other for other, each in store.config().resources.items() if ha.is_managed(each.state))
+    if (agent is not None and agent.state == "active") or node in map(owners.get, managed):
+        return
+    raise HaError(
+        f"if '{others[0]}' fails, '{node}' loses quorum, and with a managed guest its watchdog then resets it"
+        " with all its guests. Add a vote with 'pvecm qdevice setup ADDRESS' or another node first, or accept"
+        f" that with 'ha-manager add {sid} --force 1'"
+    )
 
 
 def add_rule(store: HaStore, kind: str, name: str, values: Values) -> None:

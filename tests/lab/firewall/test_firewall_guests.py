@@ -223,7 +223,7 @@ def test_vm_is_filtered_at_hot_plug_and_ha_recovery(nodes, allow_warnings):
 
     for node in nodes:
         sh(node, "systemctl start pve-ha-crm pve-ha-lrm")
-    sh(n1, "ha-manager add vm:101")
+    sh(n1, "ha-manager add vm:101 --force 1")
     status = "grep -qs 'vm:101.*started' /etc/pve/nodes/n2/lrm_status /etc/pve/ha/manager_status"
     sh(n1, f"until {status}; do sleep 2; done")
     with filtered_from_the_first_packet(n1, n1, "tap101i0"):

@@ -314,7 +314,7 @@ def test_ha_relocates_a_vm_and_a_container(lab):
     create_vm(n1, "--startup down=1")
     sums = sh(n1, SUMS)
     create_ct(n1)
-    sh(n1, "qm start 100; ha-manager add vm:100; ha-manager add ct:200")
+    sh(n1, "qm start 100; ha-manager add vm:100 --force 1; ha-manager add ct:200")
     sh(n2, ": > /run/stand-in.log")
 
     def wait_started(node):

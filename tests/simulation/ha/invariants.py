@@ -207,8 +207,6 @@ class Invariants:
             self._check_master(daemon, "writes manager_status")
         before = daemon.node.view_fields()["manager"].service_status
         after = parse_manager_status(data).service_status
-        if self.clock.now - daemon.process.paused_until < ROUND_SECONDS:
-            self._note_late_fence_orders(daemon, data)
         for sid, service in after.items():
             old = before.get(sid)
             if old is None or daemon.view is None:
@@ -222,13 +220,6 @@ class Invariants:
                 self._check_separation(daemon, sid, service.node, before, after)
             if self.expects_rest and (old.state, old.node) != (service.state, service.node):
                 self.fail(5, f"{sid} goes from {old.state} to {service.state} in a healthy cluster")
-
-    def _note_late_fence_orders(self, daemon: Daemon, data: bytes) -> None:
-        before = daemon.node.view_fields()["manager"].node_status
-        for name, state in parse_manager_status(data).node_status.items():
-            has_returned = name in daemon.node.ring and daemon.view and not daemon.view.members[name]
-            if state == "fence" != before.get(name) and has_returned:
-                self.note_pause(self.world.nodes[name], LOCK_LIFETIME)
 
     def master_balances(self, daemon: Daemon, sid: str) -> None:
         config = daemon.view.config

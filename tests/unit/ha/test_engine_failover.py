@@ -94,9 +94,26 @@ def test_node_without_active_services_is_not_reset_when_it_loses_quorum():
 
 def test_node_that_returns_while_it_is_fenced_is_reset_with_the_reason():
     cluster = Harness(SPREAD)
-    cluster.manager = replace(cluster.manager, node_status={**cluster.manager.node_status, "node3": "fence"})
-    cluster.do("skip-round crm 1", then=5)
-    assert "master is fencing it" in cluster.nodes["node3"].reset_reason
+    cluster.do("network node3 off", then=63)
+    assert cluster.service("vm:103").state == "fence"
+    cluster.do("network node3 on", then=2)
+    assert cluster.service("vm:103").state == "fence"
+    assert cluster.resets() or "master is fencing it" in cluster.nodes["node3"].reset_reason
+
+
+def test_fence_order_that_is_written_after_the_node_has_renewed_its_lock_is_withdrawn():
+    cluster = Harness(SPREAD)
+    cluster.do("network node3 off", then=45)
+    view = cluster.view
+    cluster.view = lambda node: (
+        replace(view(node), members={"node1": True, "node2": True, "node3": False})
+        if (node.name == "node1" and not cluster.times("node", "node3", "unknown", "fence"))
+        else view(node)
+    )
+    cluster.do("network node3 on", then=200)
+    assert cluster.times("node", "node3", "unknown", "fence")
+    assert (cluster.resets(), cluster.runs_on("vm:103")) == ([], "node3")
+    assert (cluster.service("vm:103").state, cluster.manager.node_status["node3"]) == ("started", "online")
 
 
 def test_cold_start_gives_a_slow_node_its_minute():

@@ -150,7 +150,28 @@ def test_guest_goes_where_it_fits_or_reports_the_missing_memory():
     assert cluster.fates("n1") == {"vm:100": ("restarted", "n3", None)}
     cluster.resize("vm:100", 10)
     (guest,) = cluster.forecast(["n1"]).guests
+    assert (guest.outcome, guest.cause) == ("down", "memory")
+    assert "n2, n3: not enough free memory" in guest.reason
+    cluster.configure(settings=HaSettings(overcommit=True))
+    (guest,) = cluster.forecast(["n1"]).guests
     assert (guest.outcome, guest.cause, guest.memory_shortfall) == ("restarted", "memory", 8 * GIB)
+    assert "lacks 8.0 GiB" in cluster.troubles()[Kind.HA_MEMORY]
+
+
+def test_full_node_gives_way_to_one_of_lower_priority_but_not_to_an_older_replica():
+    rule = NodeRule(name="rr", resources=("vm:100",), nodes={"n1": 2, "n2": 1})
+    cluster = Cluster(guests={"vm:100": "n1", "vm:101": "n2"}, rules=(rule,))
+    cluster.resize("vm:101", 14)
+    assert cluster.fates("n1") == {"vm:100": ("restarted", "n3", None)}
+    cluster.load = replace(cluster.load, replica_ages={"vm:100": {"n2": 60, "n3": 86400}})
+    assert cluster.fates("n1") == {"vm:100": ("down", None, "memory")}
+
+
+def test_running_container_counts_with_its_use_and_not_its_limit():
+    cluster = Cluster(guests={"vm:100": "n1", "ct:101": "n2", "ct:102": "n3"})
+    for sid in ("ct:101", "ct:102"):
+        cluster.load.guests[sid] = GuestLoad(max_memory=16 * GIB, memory=GIB, running=True)
+    assert cluster.fates("n1") == {"vm:100": ("restarted", "n2", None)}
 
 
 def test_guest_that_starts_first_chooses_its_node_first():
@@ -217,7 +238,7 @@ PROBLEMS = [
         "'pinned' is ignored",
     ),
     (Cluster.local_disk, Kind.HA_NO_FAILOVER, "vm:100 on n1"),
-    (lambda c: c.resize("vm:102", 20), Kind.HA_MEMORY, "without n2, n3 lacks 4.0 GiB"),
+    (lambda c: c.resize("vm:102", 20), Kind.HA_MEMORY, "vm:102 on n2: no recovery node found"),
     (lambda c: c.__init__(**TWO), Kind.HA_QUORUM_AT_RISK, "without n1 quorum is lost and n2 would be reset"),
     (lambda c: c.__init__(**TWO, needed=1), Kind.HA_QUORUM_AT_RISK, "no majority"),
     (lambda c: setattr(c, "timing_problem", "takes 88 s"), Kind.HA_COROSYNC_TOO_SLOW, "takes 88 s"),

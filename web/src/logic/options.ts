@@ -155,6 +155,7 @@ export const OPTION_ROWS: readonly OptionRow[] = [
       },
       { key: "fence-delay", label: "Delay before a power fence (seconds)", kind: "text", placeholder: "Default", check: LIMIT },
       { key: "fence-power-on", label: "Power a fenced node on again", kind: "choice", choices: FLAG },
+      { key: "overcommit", label: "Recover guests on nodes without enough memory", kind: "choice", choices: FLAG },
     ],
   },
   {

@@ -83,6 +83,8 @@ class HaSettings:
     fence_delay: float = 3
     """Seconds between a node leaving the Corosync membership and its power fence."""
     fence_power_on: bool = False
+    overcommit: bool = False
+    """HA may put a guest on a node that lacks the memory for it."""
     max_workers: int = 4
 
 

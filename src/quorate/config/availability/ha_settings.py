@@ -16,6 +16,7 @@ _FIELDS: Final = {
     ("ha", "freeze-timeout"): "freeze_timeout",
     ("ha", "fence-delay"): "fence_delay",
     ("ha", "fence-power-on"): "fence_power_on",
+    ("ha", "overcommit"): "overcommit",
     ("crs", "ha"): "scheduler",
     ("crs", "ha-rebalance-on-start"): "rebalance_on_start",
     ("crs", "ha-auto-rebalance"): "auto_rebalance",

@@ -192,15 +192,20 @@ def _failover(facts: HaFacts) -> Iterator[Trouble]:
 
 
 def _memory(facts: HaFacts) -> Iterator[Trouble]:
-    short = [
-        (node, target.node, render_bytes(-target.free_memory))
-        for node, forecast in sorted(facts.forecasts.items())
-        for target in forecast.targets
-        if target.guests and target.free_memory is not None and target.free_memory < 0
-    ]
+    short = []
+    for node, forecast in sorted(facts.forecasts.items()):
+        short += [
+            (node, f"{guest.sid} on {node}: {guest.reason}")
+            for guest in forecast.guests
+            if (guest.outcome, guest.cause) == ("down", "memory")
+        ]
+        short += [
+            (node, f"without {node}, {target.node} lacks {render_bytes(-target.free_memory)}")
+            for target in forecast.targets
+            if target.guests and target.free_memory is not None and target.free_memory < 0
+        ]
     if short:
-        evidence = _lines(f"without {node}, {target} lacks {size}" for node, target, size in short)
-        yield Trouble(Kind.HA_MEMORY, evidence, _previews(node for node, _, _ in short))
+        yield Trouble(Kind.HA_MEMORY, _lines(text for _, text in short), _previews(node for node, _ in short))
 
 
 def _quorum_at_risk(facts: HaFacts) -> Iterator[Trouble]:

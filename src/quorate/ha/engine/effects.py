@@ -135,7 +135,7 @@ class ReleaseLock(Effect[None]):
 
 @dataclass(frozen=True)
 class ReadLockAge(Effect[float | None]):
-    """Return the approximate seconds since a lock's last renewal, or None. For explanations only."""
+    """Return the approximate seconds since a lock's last renewal, or None. It never proves a fence."""
 
     name: str
 

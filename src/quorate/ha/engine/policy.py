@@ -50,7 +50,9 @@ class Policy:
     check_orders: bool = False
     """Refuse commands, and skip orders, that cannot be carried out."""
     prefer_room: bool = False
-    """Among nodes that the rules rank equally, prefer those with enough free memory."""
+    """Move guests only to nodes with enough free memory, or with ``overcommit`` prefer those."""
+    withdraw_fence: bool = False
+    """Withdraw the order to fence a node that has renewed its lock meanwhile."""
 
     def enable(self, *deviations: str) -> Policy:
         """Return a copy with these deviations on, each given as a flag name or as a number like ``D2``."""

@@ -21,6 +21,7 @@ from quorate.ha.engine.effects import (
 )
 from quorate.ha.engine.fast_timers import break_if_silent, read_fence_wait, take_lock
 from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.placement.selection import NO_ROOM, OVERCOMMIT_ADVICE
 from quorate.ha.engine.protection import distrust
 
 MAX_TAKEOVERS: Final = 250
@@ -47,11 +48,12 @@ class Fencing:
         self.waits = {}
 
     def fence_nodes(self) -> Steps[bool]:
-        """Try to fence every node that needs it. Returns True if that succeeded for one."""
+        """Try to fence every node that needs it. Returns True if that changed the state of one."""
         master = self._master
         while self._unannounced and not master.defers_takeovers:
             node, sids = self._unannounced.popitem()
             yield from self._notify(node, succeeded=True, sids=sids)
+        withdrawn = yield from self._withdraw_late_orders()
         fenced: dict[str, bool] = {}
         for sid in sorted(sid for sid, service in master.services.items() if service.state == "fence"):
             node = master.services[sid].node
@@ -65,7 +67,7 @@ class Fencing:
         for node, state in sorted(master.status.node_status.items()):
             if state == "fence" and node not in fenced:
                 fenced[node] = yield from self._fence(node)
-        return any(fenced.values())
+        return withdrawn or any(fenced.values())
 
     def break_orphaned_locks(self) -> Steps[None]:
         """Free the old lock of a node that rebooted before it was fenced. It cannot break that one itself."""
@@ -87,6 +89,35 @@ class Fencing:
             if state != "fence" and (node not in waiting or state in ("online", "maintenance")):
                 self._held.remove(node)
                 yield from ReleaseLock(agent_lock(node))
+
+    def _withdraw_late_orders(self) -> Steps[bool]:
+        """Spare a node that had returned and renewed its lock when the order was written.
+
+        Only the lock proves a fence, so this is safe; the node's watchdog has most of its time left.
+        """
+        master, withdrawn = self._master, False
+        for node, state in sorted(master.status.node_status.items()):
+            if state == "fence" and node not in self._held and (yield from self._has_renewed(node)):
+                withdrawn = True
+                yield from Report(f"node '{node}' has returned in time, so it is not fenced")
+                in_maintenance = master.nodes.mode(node) == "maintenance"
+                yield from master.nodes.change(node, "maintenance" if in_maintenance else "online")
+                for sid, service in sorted(master.services.items()):
+                    if service.node == node and service.state == "fence":
+                        yield from master.resume(sid)
+        return withdrawn
+
+    def _has_renewed(self, node: str) -> Steps[bool]:
+        master, agent = self._master, self._master.view.agents.get(node)
+        if not master.policy.withdraw_fence or not master.nodes.is_member(node):
+            return False
+        if agent is None or agent.state == "wait_for_agent_lock":
+            return False
+        try:
+            age = yield from ReadLockAge(agent_lock(node))
+        except EffectError:
+            return False
+        return age is not None and age < master.nodes.fence_delay(node)
 
     def _fence(self, node: str) -> Steps[bool]:
         master = self._master
@@ -166,7 +197,10 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
         if master.is_first(sid, "no node"):
             message = f"recovering service '{sid}' from fenced node '{source}' failed, no recovery node found"
             yield from Report(f"{message} ({selection.reason})", ("recover", sid, source, None), "warning")
-        master.waits[sid] = Wait(f"no recovery node found ({selection.reason})")
+        reason = f"no recovery node found ({selection.reason})"
+        if any(each.text == NO_ROOM for each in selection.excluded.values()):
+            reason += f"; {OVERCOMMIT_ADVICE}"
+        master.waits[sid] = Wait(reason)
         if master.requested(sid) == "disabled":
             yield from master.change(sid, "stopped")
         return

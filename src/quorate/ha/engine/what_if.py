@@ -15,6 +15,7 @@ from quorate.ha.engine.nodes import FENCE_DELAY, SILENCE_LIMIT
 from quorate.ha.engine.other_masters import OtherMasters
 from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 from quorate.ha.engine.placement.schedulers import Usage
+from quorate.ha.engine.placement.selection import NO_ROOM
 from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import ClusterView, Load, QuorumTrust
 
@@ -214,6 +215,8 @@ class _Simulation:
         blocked = self._blockers(sid, self._outage.kind != "evacuation")
         if all(node in blocked for node in usable):
             return "storage"
+        if NO_ROOM in (service.reason or ""):
+            return "memory"
         return "rules" if sid in self._ruled else "nodes"
 
     def _prepare(self) -> None:

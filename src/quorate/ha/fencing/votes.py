@@ -26,6 +26,7 @@ class VoteConfig:
     votes: dict[str, int]
     device_votes: int = 0
     tie_breaker: bool = False
+    two_node: bool = False
     waits_for_all: bool = False
     """A node that boots gets no quorum until it has seen all others."""
 
@@ -71,6 +72,19 @@ def why_no_failover(host: Host) -> str | None:
     return None
 
 
+def indispensable_nodes(config: VoteConfig) -> list[str]:
+    """Return the nodes whose failure alone leaves the others without quorum."""
+    total = sum(config.votes.values()) + config.device_votes
+    wins_ties = min(config.nodeids, key=config.nodeids.__getitem__, default=None)
+
+    def is_needed(node: str) -> bool:
+        if 2 * config.votes[node] == total:
+            return not (config.two_node or (config.tie_breaker and node != wins_ties))
+        return 2 * config.votes[node] > total
+
+    return sorted(filter(is_needed, config.votes))
+
+
 def read_vote_config(host: Host) -> VoteConfig | None:
     """Return the votes in the file that Corosync reads, or None without a cluster. Raises CfsError."""
     try:
@@ -102,6 +116,7 @@ def _parse_vote_config(raw: bytes) -> VoteConfig:
         votes={name: node_votes(node) for name, node in conf.nodes.items()},
         device_votes=device_votes(conf),
         tie_breaker=text_of(conf.quorum, "auto_tie_breaker") == "1",
+        two_node=is_two_node(conf),
         waits_for_all=wait_for_all == "1" or (wait_for_all is None and is_two_node(conf)),
     )
 

@@ -168,6 +168,7 @@ def _settings(datacenter: dict[str, Any], percent: bool) -> HaSettings:
     return HaSettings(
         shutdown_policy=policy if policy and policy in get_args(ShutdownPolicy) else defaults.shutdown_policy,
         freeze_timeout=int(number(ha.get("freeze-timeout", 0), "freeze-timeout")) or None,
+        overcommit=bool(number(ha.get("overcommit", 0), "overcommit")),
         scheduler=_choice(crs.get("ha", defaults.scheduler), get_args(Scheduler), "the scheduler"),
         rebalance_on_start=bool(number(crs.get("ha-rebalance-on-start", 0), "ha-rebalance-on-start")),
         auto_rebalance=bool(number(crs.get("ha-auto-rebalance", 0), "ha-auto-rebalance")),

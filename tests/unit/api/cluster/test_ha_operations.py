@@ -78,6 +78,53 @@ def test_unsuitable_resource_is_refused(api, world, params, message):
     assert world.read("ha/resources.cfg") == "vm: 100\n"
 
 
+def set_votes(world, *votes, quorum=""):
+    """The guests are on the first node."""
+    names = [Cfs(world.settings).guests()[100].node, "other", "third"]
+    nodes = "".join(
+        f"node {{\nname: {name}\nnodeid: {number}\nquorum_votes: {count}\nring0_addr: 10.0.0.{number}\n}}\n"
+        for number, (name, count) in enumerate(zip(names, votes, strict=False), 1)
+    )
+    world.settings.corosync_conf.parent.mkdir(parents=True, exist_ok=True)
+    world.settings.corosync_conf.write_text(
+        "totem {\ncluster_name: lab\nconfig_version: 1\n}\n"
+        f"nodelist {{\n{nodes}}}\nquorum {{\n{quorum}\n}}\n"
+    )
+
+
+@pytest.mark.parametrize("votes", [(1, 1), (1, 2, 1)])
+def test_resource_is_refused_unless_forced_if_one_failure_would_reset_its_node(api, world, votes):
+    set_votes(world, *votes)
+    assert "if 'other' fails" in refusal(api, "POST", "/cluster/ha/resources", sid="100").message
+    assert api("GET", "/cluster/ha/resources") == []
+    api("POST", "/cluster/ha/resources", sid="100", force=1)
+    assert world.read("ha/resources.cfg") == "vm: 100\n\n"
+
+
+@pytest.mark.parametrize(
+    ("votes", "quorum"),
+    [
+        ((1,), ""),
+        ((1, 1, 1), ""),
+        ((2, 1), ""),
+        ((1, 1), "two_node: 1"),
+        ((1, 1), "auto_tie_breaker: 1"),
+        ((1, 1), "device {\nmodel: net\nvotes: 1\nnet {\nalgorithm: ffsplit\n}\n}"),
+    ],
+)
+def test_resource_is_accepted_if_its_node_keeps_quorum(api, world, votes, quorum):
+    set_votes(world, *votes, quorum=quorum)
+    api("POST", "/cluster/ha/resources", sid="100")
+    assert world.read("ha/resources.cfg") == "vm: 100\n\n"
+
+
+def test_resource_can_be_replaced_while_the_watchdog_of_its_node_is_armed(api, world):
+    set_votes(world, 1, 1)
+    world.write(f"nodes/{Cfs(world.settings).guests()[100].node}/lrm_status", '{"state": "active"}')
+    api("POST", "/cluster/ha/resources", sid="100")
+    assert world.read("ha/resources.cfg") == "vm: 100\n\n"
+
+
 def test_service_in_error_can_only_be_disabled(api, world):
     world.write("ha/resources.cfg", THREE)
     world.set_manager({"vm:100": {"state": "error", "node": "n1"}})

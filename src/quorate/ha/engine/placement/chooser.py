@@ -128,12 +128,29 @@ class Chooser:
 
     def select(self, sid: str, preference: Preference, *, recovery: bool = False) -> Steps[Selection]:
         """Select a node on which the guest can run. Raises `EffectError` if that cannot be checked."""
+        selection = yield from self._select(sid, preference, recovery, {})
+        resource, service = self._config.resources.get(sid), self._status.service_status[sid]
+        needs_room = self._policy.prefer_room and not self._config.settings.overcommit
+        if not needs_room or resource is None or resource.state != "started" or selection.node is None:
+            return selection
+        selector = yield from self._loaded_selector()
+        # By its use, or an overcommitted node would not get its own guests back after maintenance
+        is_return = preference == "stay" and service.maintenance_node == selection.node
+        if selection.node not in (full := selector.full_nodes(sid, by_use=is_return)):
+            return selection
+        ages = selector.usage.load.replica_ages.get(sid, {}) if recovery else {}
+        older = _older_replicas(ages, ages[selection.node]) if selection.node in ages else {}
+        return (yield from self._select(sid, preference, recovery, older | full))
+
+    def _select(
+        self, sid: str, preference: Preference, recovery: bool, avoided: Mapping[str, str]
+    ) -> Steps[Selection]:
         selector, failback = (yield from self._loaded_selector()), self._failback(sid)
-        selection = selector.select(sid, preference, failback=failback)
+        selection = selector.select(sid, preference, failback=failback, blockers=avoided)
         current = self._status.service_status[sid].node
         if not self._policy.check_blockers or selection.node in (None, current):
             return selection
-        blockers = yield from self._read_blockers(sid, recovery)
+        blockers = {**avoided, **(yield from self._read_blockers(sid, recovery))}
         doubts = yield from self._read_doubts(sid, recovery or preference != "stay")
         unchecked = {node: doubt.reason for node, doubt in doubts.items() if not doubt.is_certain}
         failing = {node: doubt.reason for node, doubt in doubts.items() if doubt.is_certain}
@@ -164,8 +181,7 @@ class Chooser:
             and failed.target is not None
             and failed.target == selection.node
         ):
-            avoided = {**blockers, failed.target: "the last move to it failed"}
-            other = select(avoided)
+            other = select({**blockers, failed.target: "the last move to it failed"})
             if other.node not in (None, current):
                 return other
         return selection
@@ -282,11 +298,12 @@ def _on_newest_replica(
 ) -> Selection:
     """Prefer the allowed node that loses the least data, and say how old its replica is."""
     for newest in sorted(ages.values()):
-        older = {
-            node: "its replica is older" for node, age in ages.items() if age > newest + REPLICA_TOLERANCE
-        }
-        if (better := select({**older, **blockers})).node in ages:
+        if (better := select({**_older_replicas(ages, newest), **blockers})).node in ages:
             selection = better
             break
     age = age_text(ages[str(selection.node)])
     return replace(selection, reason=f"{selection.reason}; its replica there is {age} old")
+
+
+def _older_replicas(ages: Mapping[str, int], newest: int) -> dict[str, str]:
+    return {node: "its replica is older" for node, age in ages.items() if age > newest + REPLICA_TOLERANCE}

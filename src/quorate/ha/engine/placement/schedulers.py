@@ -37,6 +37,8 @@ class _Totals:
     count: int = 0
     micro_cpus: int = 0
     memory: int = 0
+    promised: int = 0
+    """Like `memory`, but a running container counts with its use: its limit is rarely reached."""
 
 
 class Usage:
@@ -92,9 +94,9 @@ class Usage:
         if self._counted is None:
             return
         guest = self.load.guests.get(sid, _NO_SIZE)
-        self._add(guest, self._counted.get(sid, []), -1)
+        self._add(sid, guest, self._counted.get(sid, []), -1)
         self._counted[sid] = self._locations(sid, guest)
-        self._add(guest, self._counted[sid], 1)
+        self._add(sid, guest, self._counted[sid], 1)
 
     def rank(self, sid: str, candidates: Iterable[str]) -> list[str]:
         """Order nodes from best to worst for starting a guest."""
@@ -143,7 +145,14 @@ class Usage:
             return None
         present, pending = self._totals()
         size = self.load.nodes[node]
-        return size.max_memory - max(present[node].memory, size.memory + pending[node].memory)
+        return size.max_memory - max(present[node].promised, size.memory + pending[node].memory)
+
+    def unused_memory(self, node: str) -> int | None:
+        """Return `free_memory` with all running guests counted by their use."""
+        if node not in self._sized:
+            return None
+        size = self.load.nodes[node]
+        return size.max_memory - size.memory - self._totals()[1][node].memory
 
     def _totals(self) -> tuple[dict[str, _Totals], dict[str, _Totals]]:
         """Return the totals of all guests and of those that do not run yet. Most rounds need neither."""
@@ -160,7 +169,7 @@ class Usage:
             return [(owner, True)] if guest.running and owner in self.online else []
         return [(node, guest.running and node == self._owners.get(sid)) for node in self.nodes_of(sid)]
 
-    def _add(self, guest: GuestLoad, locations: _Locations, sign: int) -> None:
+    def _add(self, sid: str, guest: GuestLoad, locations: _Locations, sign: int) -> None:
         for node, measured in locations:
             size = self.load.nodes.get(node)
             micro_cpus = round(configured_cpus(guest, size.max_cpu if size else 0) * _MICRO)
@@ -168,6 +177,9 @@ class Usage:
                 totals.count += sign
                 totals.micro_cpus += sign * micro_cpus
                 totals.memory += sign * guest.max_memory
+                totals.promised += sign * (
+                    guest.memory if measured and sid.startswith("ct:") else guest.max_memory
+                )
 
 
 def configured_cpus(guest: GuestLoad, node_cpus: float) -> float:

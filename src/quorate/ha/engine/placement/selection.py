@@ -22,6 +22,9 @@ Cause = Literal["rule", "unavailable", "blocker", "failed", "memory", "unchecked
 MAX_NAMES: Final = 4
 """Nodes, and distinct causes, that a reason lists. ``manager_status`` holds a reason per service."""
 
+NO_ROOM: Final = "not enough free memory"
+OVERCOMMIT_ADVICE: Final = "free some memory, or set 'overcommit=1' in the datacenter option 'ha'"
+
 _NONE: Final[Mapping[str, str]] = MappingProxyType({})
 
 
@@ -113,6 +116,16 @@ class Selector:
         preferred = self._preferred(self.constraints.node_rules.get(sid))
         return [node for node in preferred if node not in occupied] if occupied else preferred
 
+    def full_nodes(self, sid: str, *, by_use: bool) -> dict[str, str]:
+        """Return the other nodes that lack the memory for a guest's size, or for what it uses now."""
+        usage = self.usage
+        others = (node for node in usage.nodes if node != usage.services[sid].node)
+        if not by_use:
+            return {node: NO_ROOM for node in others if self._shortfall((sid,), node)}
+        used = usage.load.guests[sid].memory if sid in usage.load.guests else 0
+        unused = {node: usage.unused_memory(node) for node in others}
+        return {node: NO_ROOM for node, free in unused.items() if free is not None and free < used}
+
     def _stays(self, sid: str, service: Service, failback: bool) -> bool:
         """Recognize the common case, a service that is where it belongs, without visiting all nodes."""
         node, constraints = service.node, self.constraints
@@ -200,7 +213,7 @@ class Selector:
             sids = self.constraints.together.get(sid, (sid,))
             full = [node for node in candidates if self._shortfall(sids, node)]
             if len(full) < len(candidates):
-                self._exclude(excluded, full, "memory", "not enough free memory")
+                self._exclude(excluded, full, "memory", NO_ROOM)
                 candidates = self._remaining(excluded)
         if checked := [node for node in candidates if node not in unchecked]:
             for node in filter(unchecked.__contains__, candidates):

@@ -64,7 +64,9 @@ def _known(entry: dict[str, object]) -> dict[str, object]:
 
 def _summary(forecast: Forecast, guests: list[GuestForecast], endangered: str) -> str:
     counts: Counter[str | None] = Counter(
-        guest.cause if guest.cause in {"memory", "master", "unknown", "unmanaged"} else guest.outcome
+        guest.cause
+        if guest.memory_shortfall or guest.cause in {"master", "unknown", "unmanaged"}
+        else guest.outcome
         for guest in guests
     )
     labels = {

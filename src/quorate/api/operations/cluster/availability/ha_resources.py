@@ -51,12 +51,18 @@ def _describe(store: HaStore, sids: Iterable[str] | None = None) -> list[dict[st
     return resources
 
 
-def _create(ctx: Context, sid: str, type: str | None = None, **values: object) -> None:  # noqa: A002
+def _create(
+    ctx: Context,
+    sid: str,
+    type: str | None = None,  # noqa: A002
+    force: bool = False,
+    **values: object,
+) -> None:
     store = open_store(ctx)
     sid = store.resolve(sid)
     if type not in (None, sid.partition(":")[0]):
         raise HaError(f"type '{type}' does not match the resource ID '{sid}'")
-    editing.add_resource(store, sid, _file_keys(values))
+    editing.add_resource(store, sid, _file_keys(values), force=force)
 
 
 def _update(
@@ -194,7 +200,16 @@ OPERATIONS: Final = [
         name="create_resource",
         description="Put a guest under HA.",
         handler=_create,
-        parameters={**_SID, **_OPTIONS, "type": _TYPE},
+        parameters={
+            **_SID,
+            **_OPTIONS,
+            "type": _TYPE,
+            "force": Boolean(
+                description="Also if the failure of one other node would then reset the guest's node.",
+                default=False,
+                optional=True,
+            ),
+        },
         permission=CHANGE,
         protected=True,
     ),
