@@ -21,6 +21,7 @@ from quorate.config.storage import FILE, Storage, parse_storages, skipped_storag
 from quorate.node.host import Host
 from quorate.storage.backends.block import BlockDriver
 from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.backends.files.retained import emptied_afterwards
 from quorate.storage.backends.table import DRIVERS, load_driver
 from quorate.storage.content.ova import find_member, member_format
 from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature, Transfer, Volume, VolumeInfo
@@ -270,7 +271,8 @@ class Storages:
     def free(self, volid: str) -> bool:
         """Delete a volume with its snapshots; return whether it existed."""
         driver, volume = self._ready(volid)
-        existed = driver.free(volume)
+        with emptied_afterwards(self._host, driver, volume):
+            existed = driver.free(volume)
         if driver.replication_format(volume) is not None:
             OwnSnapshots(self._host.settings, driver.place(volume)).forget()
         self._replicas.forget(volid)

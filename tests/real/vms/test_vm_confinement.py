@@ -1,6 +1,8 @@
 """A confined QEMU: its descriptors, its images' headers, and the reasons for root."""
 
 import os
+import resource
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,13 +13,14 @@ from quorate.cfs.client import Cfs
 from quorate.doctor.checks.confinement import check_confinement
 from quorate.guests.qemu.confinement import policy
 from quorate.guests.qemu.confinement.jail import Jail
+from quorate.guests.qemu.disk_view.view import Purpose, open_view
 from quorate.guests.qemu.qmp.monitor import MonitorError, ask, human_command
 from quorate.guests.qemu.run.runtime import is_confined
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
-from tests.real.vms.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import BOOT_SECTOR, VMID, api as api, vm as vm
 
 pytestmark = pytest.mark.real
 
@@ -234,3 +237,55 @@ def test_swtpm_has_its_own_user_and_only_its_state(vm, form):
     image = next(vm.host.settings.at("/spare").rglob(f"vm-{VMID}-disk-*.{form}"))
     subprocess.run(["qemu-img", "convert", image, "/run/tpm-state"], check=True)
     assert Path("/run/tpm-state").read_bytes()[:192] == written[:192]
+
+
+def held_bytes(vm):
+    """Return the space of the deleted files that QEMU still has open."""
+    files = [each.stat() for each in Path(f"/proc/{vm.pid}/fd").iterdir() if each.is_file()]
+    return sum(file.st_blocks * 512 for file in files if file.st_nlink == 0)
+
+
+def test_guest_continues_after_a_disk_was_moved_off_its_full_storage(vm, qemu_release):
+    vm.call("PUT", "config", virtio1="disks:0.01")
+    with (vm.disks / "images/100/vm-100-disk-1.raw").open("r+b") as image:
+        image.write(b"x" * (4 << 20))
+    vm.enter("io-error")
+    vm.call("POST", "move_disk", disk="virtio1", storage="spare", delete="1")
+    assert shutil.disk_usage(vm.disks).free >= 4 << 20
+    vm.call("POST", "status/resume")
+    wait_for(lambda: Path(vm.disk_path()).read_bytes().count(BOOT_SECTOR) == 2, timeout=60, what="the write")
+    assert vm.state == "running"
+    assert vm.host.settings.at("/spare/images/100/vm-100-disk-0.raw").read_bytes().count(b"x") == 4 << 20
+
+
+def test_disk_that_a_paused_process_still_has_is_not_given_away(vm, qemu_release):
+    vm.api("POST", "/nodes/n1/qemu", vmid="101")
+    vm.call("PUT", "config", scsihw="virtio-scsi-pci", scsi0="disks:0.001", scsi1="disks:0.001")
+    vm.enter("paused")
+    vm.call("PUT", "config", delete="scsi1")
+    move = {"disk": "unused0", "target-vmid": "101", "target-disk": "scsi3"}
+    if "vm-100-disk-2.raw" in open_images(vm):  # QEMU 10 has closed it
+        with pytest.raises(ApiError, match="VM 100 still has it open"):
+            vm.call("POST", "move_disk", **move)
+        vm.call("POST", "status/resume")
+        wait_for(lambda: len(open_images(vm)) == 2, timeout=60, what="QEMU to close the disk")
+    vm.call("POST", "move_disk", **move)
+    assert open_images(vm) == {"vm-100-disk-0.qcow2", "vm-100-disk-1.raw"}
+
+
+def test_paused_process_keeps_no_scratch_space_and_has_room_for_descriptors(vm, tmp_path):
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, limit[1]))  # as in the API's daemons
+    try:
+        vm.enter("paused")
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limit)
+    assert f"Max open files {limit[1]} " in " ".join(Path(f"/proc/{vm.pid}/limits").read_text().split())
+    before = held_bytes(vm)
+    with open_view(
+        vm.host, VMID, vm.config.current.values, ["virtio0"], Purpose.BACKUP, scratch=tmp_path
+    ) as view:
+        view.cut()
+        human_command(vm.host.settings, VMID, 'qemu-io -d virtio0/virtio-backend "write 0 4k"')
+        assert held_bytes(vm) > before
+    assert held_bytes(vm) == before

@@ -137,7 +137,9 @@ class RunningView:
             self._discard()
         try:
             remove_views(self._host, self._vmid, self._purpose, self._shared_monitor)
-        except ViewError as err:
+            for fd in self._scratch.values():  # QEMU 7.2 keeps a passed file open while its guest is paused
+                os.ftruncate(fd, 0)
+        except (ViewError, OSError) as err:
             self._host.out.warning(str(err))
 
     @contextmanager

@@ -21,6 +21,8 @@ from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
 from quorate.schema import PropertyString
+from quorate.storage.backends.files.retained import confined_holder
+from quorate.storage.location import BlockDevice, File
 from quorate.storage.storages import Storages
 
 
@@ -37,6 +39,7 @@ def reassign_disk(host: Host, source: Slot, target: Slot, *, skiplock: bool = Fa
             drive = _detachable_drive(host, source, files[source])
             _check_target(source, target, files[target])
             Storages(host).info(drive.file)
+            _check_closed(host, source, drive.file)
             new = Storages(host).reassigned_id(drive.file, target.vmid)
         host.out.line(f"moving disk '{source.key}' ({drive.to_text()}) to VM {target.vmid} as '{new}'")
         Handover(
@@ -80,6 +83,15 @@ def _detachable_drive(host: Host, source: Slot, file: GuestFile) -> Drive:
     if guest is not None:
         raise GuestError(f"{what}: guest {guest[0]} also uses its volume, as '{guest[2]}'")
     return drive
+
+
+def _check_closed(host: Host, source: Slot, volid: str) -> None:
+    location = Storages(host).location(volid)
+    if isinstance(location, File | BlockDevice) and (holder := confined_holder(host, location.path)):
+        raise GuestError(
+            f"cannot move '{source.key}' to another VM: the process of VM {holder} still has it open."
+            " Resume or stop that VM first"
+        )
 
 
 def _scope(host: Host, volid: str) -> str | None:
