@@ -163,9 +163,10 @@ def parse_shrinkable_arc(text: str) -> int:
     return max(0, values.get("size", 0) - values.get("c_min", 0))
 
 
-def parse_arc_limit(text: str) -> int:
-    """Return the maximum size of the ZFS ARC, from `ARC_FILE`."""
-    return _arc_values(text).get("c_max", 0)
+def parse_arc_bounds(text: str) -> tuple[int, int]:
+    """Return the minimum and maximum size of the ZFS ARC, from `ARC_FILE`."""
+    values = _arc_values(text)
+    return values.get("c_min", 0), values.get("c_max", 0)
 
 
 def _arc_values(text: str) -> dict[str, int]:

@@ -2,9 +2,11 @@
 
 import pytest
 
-from quorate.doctor.checks.zfs import GIB, cache_troubles, pool_troubles
+from quorate.base.settings import Settings
+from quorate.doctor.checks.zfs import cache_troubles, pool_troubles
 from quorate.doctor.problems import Kind
-from quorate.node.usage import Space, parse_memory, parse_shrinkable_arc
+from quorate.node.usage import ARC_FILE, Space, parse_memory, parse_shrinkable_arc
+from quorate.storage.backends.zfs.cache_limit import GIB, LIMIT_FILE, limit_cache
 
 STATUS = """  pool: tank
  state: ONLINE
@@ -33,10 +35,24 @@ def test_errors_of_a_pool_that_is_online(checksum, errors, expected):
     assert all(each.evidence.endswith(text) for each, text in zip(found, expected, strict=True))
 
 
-def test_default_cache_limit_gets_advice_unless_it_is_small():
-    (trouble,) = cache_troubles(63 * GIB, 64 * GIB)
-    assert (trouble.kind, trouble.commands[0].split()[1]) == (Kind.ZFS_CACHE_UNLIMITED, str(6 * GIB))
-    assert list(cache_troubles(2 * GIB, 4 * GIB)) == []
+@pytest.mark.parametrize(
+    ("memory", "chosen", "expected"), [(64, 0, 6), (3, 0, 0), (1024, 0, 33), (64, 40, 40)], ids=str
+)
+def test_cache_is_limited_unless_it_is_small_or_has_a_limit(tmp_path, memory, chosen, expected):
+    settings = Settings(tmp_path)
+    for path, text in {
+        LIMIT_FILE: f"{chosen * GIB}\n",
+        ARC_FILE: f"c_min 4 {memory * GIB // 32}\nc_max 4 {(chosen or memory - 1) * GIB}\n",
+        "/proc/meminfo": f"MemTotal: {memory << 20} kB\n",
+    }.items():
+        settings.at(path).parent.mkdir(parents=True, exist_ok=True)
+        settings.at(path).write_text(text)
+    assert [each.kind for each in cache_troubles(settings)] == [Kind.ZFS_CACHE_UNLIMITED] * (
+        chosen != expected
+    )
+    limit_cache(settings)
+    assert int(settings.at(LIMIT_FILE).read_text()) == expected * GIB
+    assert [*cache_troubles(settings)] == []
 
 
 def test_cache_above_its_minimum_counts_as_available_memory():

@@ -7,19 +7,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.settings import Settings
 from quorate.doctor.advice import manual
 from quorate.doctor.problems import Kind, Trouble
-from quorate.node import usage
 from quorate.node.host import Host
+from quorate.storage.backends.zfs.cache_limit import LIMIT_FILE, missing_limit
 from quorate.storage.backends.zfs.pool import usable_pools
 from quorate.storage.disks.zpool_status import parse_status
 from quorate.storage.tools import run_tool
 
 QUERY_TIMEOUT: Final = 8.0
-LIMIT_FILE: Final = "/sys/module/zfs/parameters/zfs_arc_max"
-GIB: Final = 1 << 30
-MIN_ADVICE, MAX_ADVICE = 2 * GIB, 16 * GIB
-"""The bounds of the advised limit, which is otherwise a tenth of the memory."""
 
 
 def diagnose(host: Host) -> list[Trouble]:
@@ -32,11 +29,7 @@ def diagnose(host: Host) -> list[Trouble]:
             pool, run_tool(["zpool", "status", "-Pp", pool], what, timeout=QUERY_TIMEOUT).stdout
         )
     with suppress(FileNotFoundError):
-        if pools and not int(host.settings.at(LIMIT_FILE).read_text()):
-            limit = usage.parse_arc_limit(host.settings.at(usage.ARC_FILE).read_text())
-            troubles += cache_troubles(
-                limit, usage.parse_meminfo(host.settings.at("/proc/meminfo").read_text())["MemTotal"]
-            )
+        troubles += cache_troubles(host.settings) if pools else []
     return troubles
 
 
@@ -61,13 +54,11 @@ def pool_troubles(pool: str, status: str) -> Iterator[Trouble]:
         yield Trouble(Kind.ZFS_DEVICE_ERRORS, "\n".join([f"ZFS pool '{pool}':", *faulty]), commands)
 
 
-def cache_troubles(limit: int, memory: int) -> Iterator[Trouble]:
-    """Advise a limit in place of ZFS's default one. No I/O."""
-    advice = min(MAX_ADVICE, max(MIN_ADVICE, round(memory / 10 / GIB) * GIB))
-    if limit > advice:
+def cache_troubles(settings: Settings) -> Iterator[Trouble]:
+    """A ``zfspool`` storage sets the limit itself, so this concerns nodes that use ZFS otherwise."""
+    if (limit := missing_limit(settings)) is not None:
         commands = (
-            f"echo {advice} > {LIMIT_FILE}",
-            f"echo 'options zfs zfs_arc_max={advice}' >> /etc/modprobe.d/zfs.conf  # for the next boot",
+            f"echo {limit} > {LIMIT_FILE}",
+            f"echo 'options zfs zfs_arc_max={limit}' >> /etc/modprobe.d/zfs.conf  # for the next boot",
         )
-        evidence = f"it may take {limit / GIB:.0f} of {memory / GIB:.0f} GiB, since zfs_arc_max is not set"
-        yield Trouble(Kind.ZFS_CACHE_UNLIMITED, evidence, commands)
+        yield Trouble(Kind.ZFS_CACHE_UNLIMITED, "zfs_arc_max is not set", commands)

@@ -18,6 +18,7 @@ from quorate.storage.backends.zfs import (
     pool as zfs_pool,
     streams as zfs_streams,
 )
+from quorate.storage.backends.zfs.cache_limit import limit_cache
 from quorate.storage.backends.zfs.datasets import BASE_SNAPSHOT, Dataset
 from quorate.storage.backends.zfs.rewinding import refuse_pinned
 from quorate.storage.driver import REPLICATION_PREFIX, Feature, Volume, VolumeInfo
@@ -72,6 +73,7 @@ class ZfsVolumes(BlockDriver):
         what = f"unable to activate storage '{self.name}'"
         remedy = "Export it, and import the right one by its ID"
         self._identity().verify(self._imported_guid(what), f"ZFS pool '{self.pool}'", remedy)
+        limit_cache(self.host.settings)
         if self.parent != self.pool and self.parent not in zfs_devices.mounts(self.host).values():
             try:
                 zfs.properties(self.parent, "type", what)
