@@ -10,7 +10,7 @@ from typing import Final
 from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.storage.backends.block import BlockDriver
-from quorate.storage.backends.iscsi import guest_luns, recovery
+from quorate.storage.backends.iscsi import guest_luns, path_loss, recovery
 from quorate.storage.backends.iscsi.identity import LunNames
 from quorate.storage.backends.iscsi.portals import PortalHistory
 from quorate.storage.backends.iscsi.target import BY_ID, Lun, Target
@@ -140,6 +140,7 @@ class IscsiDriver(BlockDriver):
     def _connect(self, *, discover: bool) -> None:
         target, what = self.target, f"storage '{self.name}' is not online"
         guest_luns.hide_from_host(self.host)  # before a login makes udev examine the LUNs
+        path_loss.ensure_queueing(self.host)
         stamp = self.host.settings.at(f"/run/quorate-iscsi/{self.name}")
         if not discover and self._is_fresh(stamp):
             return

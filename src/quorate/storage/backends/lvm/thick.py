@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
+from quorate.storage.backends.iscsi.path_loss import ensure_queueing
 from quorate.storage.backends.lvm import on_lun as lvm_on_lun
 from quorate.storage.backends.lvm.base import LogicalVolumeDriver, Volumes, snapshots_of
 from quorate.storage.backends.lvm.group import LogicalVolume, MissingGroupError, checked_name
@@ -51,6 +52,8 @@ class LvmDriver(LogicalVolumeDriver):
         return further
 
     def activate(self) -> None:
+        if self.storage.shared:  # also on Fibre Channel or SAS
+            ensure_queueing(self.host)
         self._require_base()
         self.group.require()
 
