@@ -8,12 +8,17 @@ import struct
 import subprocess
 import sys
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
+from quorate.guests.qemu.config.drives import Drive
+from quorate.guests.qemu.hardware.backends import backend
+from quorate.guests.qemu.hardware.context import NodeFacts
+from quorate.guests.qemu.host.node_facts import volume_access
 from quorate.node.host import Host
 from quorate.storage.backends.btrfs.commands import MAGIC
 from quorate.storage.driver import Feature
@@ -245,6 +250,26 @@ def test_nocow_applies_to_every_new_disk_and_allows_direct_io(s):
         assert Feature.DIRECT_IO in s.storages.features(volid)
     assert not is_nocow(s.storages.path(cow))
     assert Feature.DIRECT_IO not in s.storages.features(cow)
+
+
+def test_guest_never_writes_directly_to_a_file_with_checksums(s):
+    def modes(volid, options=""):
+        node = NodeFacts(
+            kvm=False, processors=1, path_of=s.storages.path, access_of=partial(volume_access, s.storages)
+        )
+        text = backend("scsi0", Drive.parse(f"{volid}{options}"), node).options
+        return [word for word in text.split(",") if word.startswith("cache=") or word == "aio=native"]
+
+    cow, nocow = s.one.disk(), s.nocow.disk()
+    for options in ("", ",cache=none", ",aio=native"):
+        assert modes(cow, options) == ["cache=writeback"]
+    assert modes(cow, ",cache=directsync") == ["cache=writethrough"]
+    assert modes(nocow, ",aio=native") == ["cache=none", "aio=native"]
+    path = s.storages.location(nocow).path
+    path.unlink()
+    subprocess.run(["chattr", "-C", path.parent], check=True)
+    path.touch()  # as a disk from before the option was set
+    assert modes(nocow) == ["cache=writeback"]
 
 
 def test_subvol_has_snapshots_templates_and_streams(s):

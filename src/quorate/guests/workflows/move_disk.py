@@ -66,7 +66,9 @@ from quorate.guests.qemu.disks.mirror_target import (
     size_limit,
 )
 from quorate.guests.qemu.disks.trim import trim_here
+from quorate.guests.qemu.disks.volume_access import cache_mode, is_direct
 from quorate.guests.qemu.disks.volumes import activate_volume, deactivate_volume, free_volumes
+from quorate.guests.qemu.host.node_facts import volume_access
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.qemu.run.run_state import reactivate_disks
@@ -295,13 +297,9 @@ class _Move:
             target = replace(served, node=self.node).as_raw()
         else:
             target = local_target(self.host, self.new, self.node)
-        if "cache" in self.drive.options:
-            is_direct = self.drive.options["cache"] in ("none", "directsync")
-        else:
-            is_direct = self.key != firmware.KEY and Feature.DIRECT_IO in Storages(self.host).features(
-                self.new
-            )
-        return replace(target, options={**target.options, "cache": {"direct": is_direct}})
+        cache = cache_mode(volume_access(Storages(self.host), self.new), self.drive.options)
+        direct = self.key != firmware.KEY and is_direct(cache)
+        return replace(target, options={**target.options, "cache": {"direct": direct}})
 
     def _name_new(self) -> None:
         """Write the config with the copy as the disk, and the old volume as an unused one."""

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
+from typing import Final
 
 from quorate.base.dataclass import dataclass
+
+_BUFFERED: Final = {"none": "writeback", "directsync": "writethrough"}
+"""For each mode with direct I/O, the one that is as durable without it."""
 
 
 class Protocol(Enum):
@@ -22,6 +26,8 @@ class VolumeAccess:
 
     protocol: Protocol = Protocol.FILE
     direct_io: bool = True
+    has_checksums: bool = False
+    """As on btrfs. If a guest changes a buffer during a direct write, that block cannot be read again."""
 
 
 AccessOf = Callable[[str], VolumeAccess]
@@ -43,11 +49,18 @@ def protocol_options(access: VolumeAccess, prefix: str = "file") -> list[str]:
     return [f"{prefix}.driver=host_device"] if access.protocol is Protocol.DEVICE else []
 
 
-def default_cache(access: VolumeAccess, aio: str | None) -> str:
-    """Return the cache mode for a disk that sets none. ``aio``: the disk's; ``native`` needs direct I/O."""
-    return "none" if access.direct_io or aio == "native" else "writeback"
+def cache_mode(access: VolumeAccess, options: Mapping[str, str]) -> str:
+    """Return the cache mode for a disk with these options. ``aio=native`` needs direct I/O."""
+    default = "none" if access.direct_io or options.get("aio") == "native" else "writeback"
+    cache = options.get("cache") or default
+    return _BUFFERED.get(cache, cache) if access.has_checksums else cache
+
+
+def is_direct(cache: str | None) -> bool:
+    """Return whether a cache mode bypasses the node's page cache."""
+    return cache in _BUFFERED
 
 
 def fallback_aio(access: VolumeAccess, cache: str | None) -> str:
     """Return the AIO mode for a drive on which io_uring is not safe. ``cache``: the one it is opened with."""
-    return "native" if access.protocol is Protocol.DEVICE and cache in ("none", "directsync") else "threads"
+    return "native" if access.protocol is Protocol.DEVICE and is_direct(cache) else "threads"

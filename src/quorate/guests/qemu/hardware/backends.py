@@ -10,7 +10,7 @@ from quorate.guests.core.config.sizing import MIB
 from quorate.guests.qemu.config.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of, format_problem
 from quorate.guests.qemu.disks.volume_access import (
     VolumeAccess,
-    default_cache,
+    cache_mode,
     escaped,
     fallback_aio,
     protocol_options,
@@ -79,11 +79,12 @@ def _path(key: str, drive: Drive, node: NodeFacts) -> str:
 
 def _disk_options(drive: Drive, node: NodeFacts, access: VolumeAccess) -> list[str]:
     given = drive.options
-    options = [f"{name}={given[name]}" for name in ("cache", "rerror", "werror") if name in given]
-    cache = given.get("cache") or default_cache(access, given.get("aio"))
-    if "cache" not in given:
-        options.append(f"cache={cache}")
-    aio = given.get("aio") or _default_aio(drive, node, access, cache)
+    cache = cache_mode(access, given)
+    options = [f"{name}={given[name]}" for name in ("rerror", "werror") if name in given]
+    options.insert(0 if "cache" in given else len(options), f"cache={cache}")
+    aio = given.get("aio")
+    if not aio or (aio == "native" and access.has_checksums):
+        aio = _default_aio(drive, node, access, cache)
     options.append(f"aio={aio}")
     discards = given.get("discard") == "on"
     if discards:

@@ -14,9 +14,10 @@ from quorate.guests.qemu.host.installed import qemu_version
 from quorate.guests.qemu.host.kvm import kvm_works
 from quorate.node.host import Host
 from quorate.node.net.bridge_ports import BridgeError, bridge_mtu
+from quorate.storage.backends.btrfs.subvolumes import has_checksums
 from quorate.storage.driver import Feature
-from quorate.storage.location import BlockDevice, File, RbdImage
-from quorate.storage.names import StorageError
+from quorate.storage.location import BlockDevice, File, Location, RbdImage
+from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
 
 MAX_SECTOR_SIZE: Final = 4096
@@ -31,7 +32,7 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         processors=os.cpu_count() or 1,
         path_of=storages.path,
         supports_io_uring=storages.supports_io_uring,
-        access_of=partial(_access, storages),
+        access_of=partial(volume_access, storages),
         is_padded=partial(_is_padded, storages),
         vhost=host.settings.at("/dev/vhost-net").exists(),
         machine=machine,
@@ -41,6 +42,16 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         bridge_mtu=partial(_bridge_mtu, host),
     )
     return with_cpu_facts(host, facts)
+
+
+def volume_access(storages: Storages, volid: str) -> VolumeAccess:
+    """Return how QEMU has to open a volume. Raises StorageError."""
+    protocols, location = {BlockDevice: Protocol.DEVICE, RbdImage: Protocol.RBD}, storages.location(volid)
+    return VolumeAccess(
+        protocol=protocols.get(type(location), Protocol.FILE),
+        direct_io=Feature.DIRECT_IO in storages.features(volid),
+        has_checksums=_has_checksums(storages, volid, location),
+    )
 
 
 def is_safe_for_io_uring(host: Host, volume: str) -> bool:
@@ -64,12 +75,15 @@ def _bridge_mtu(host: Host, bridge: str) -> int | None:
         return None  # the start check refuses it; 'qm showcmd' works without the bridge
 
 
-def _access(storages: Storages, volid: str) -> VolumeAccess:
-    protocols = {BlockDevice: Protocol.DEVICE, RbdImage: Protocol.RBD}
-    return VolumeAccess(
-        protocol=protocols.get(type(storages.location(volid)), Protocol.FILE),
-        direct_io=Feature.DIRECT_IO in storages.features(volid),
-    )
+def _has_checksums(storages: Storages, volid: str, location: Location) -> bool:
+    """By the file itself: a directory storage can be on btrfs too, and ``nocow`` converts no older disk."""
+    kind = storages.driver(parse_volume_id(volid).storage).storage.kind
+    if kind not in ("btrfs", "dir") or not isinstance(location, File):
+        return False
+    try:
+        return has_checksums(location.path)
+    except OSError:
+        return False  # QEMU reports why it cannot open the file
 
 
 def _is_padded(storages: Storages, volid: str) -> bool:

@@ -61,6 +61,15 @@ def is_btrfs(path: Path) -> bool:
     return ctypes.c_long.from_buffer(buffer).value & 0xFFFFFFFF == _SUPER_MAGIC
 
 
+def has_checksums(file: Path) -> bool:
+    """Return whether a file is on btrfs, and has copy-on-write. Raises OSError."""
+    if not is_btrfs(file):
+        return False
+    with file.open("rb", buffering=0) as opened:
+        (flags,) = struct.unpack("=I4x", fcntl.ioctl(opened, _GET_FLAGS, bytes(8)))
+    return not flags & _NOCOW
+
+
 def is_subvolume(path: Path) -> bool:
     return not path.is_symlink() and path.is_dir() and path.stat().st_ino == _ROOT_INODE and is_btrfs(path)
 
