@@ -8,13 +8,14 @@ import json
 import os
 import random
 import signal
+import stat
 import struct
 import subprocess
 import sys
 import tempfile
 import time
 import traceback
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from unittest import mock
@@ -27,8 +28,11 @@ from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.disk_view.running import RunningView
 from quorate.guests.qemu.disks.volumes import recorded_vms
 from quorate.guests.qemu.qmp.monitor import MonitorError, ask, human_command
-from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.run.runtime import is_confined, running_pid
+from quorate.guests.replication.bitmaps.sender import replicate
+from quorate.guests.replication.bitmaps.source import VmSource
 from quorate.node.host import Host
+from quorate.storage.backends.files import vm_rights
 from quorate.storage.location import filename, local_path
 from quorate.storage.storages import Storages
 
@@ -41,15 +45,19 @@ ABILITIES = {
     "btrfs": "tpm snapshot link read-snapshot",
     "lvm": "tpm unmaps",
     "lvmthin": "tpm snapshot link read-snapshot",
-    "rbd": "snapshot link read-snapshot",
-    "krbd": "tpm unmaps snapshot link read-snapshot",
+    "rbd": "shared snapshot link read-snapshot",
+    "krbd": "shared tpm unmaps snapshot link read-snapshot",
     "zfspool": "tpm snapshot link",
+    "dir": "files",
+    "cifs": "shared files",
+    "nfs": "shared files checks-caller",
+    "squashed": "shared files checks-caller",
+    "zfsdir": "files checks-caller",
 }
 """Stated here, so that a case cannot pass because a driver denies a feature. ``unmaps``: an inactive volume
-has no device. A TPM on ``rbd`` needs the kernel's client."""
+has no device. A TPM on ``rbd`` needs the kernel's client. ``checks-caller``: a descriptor is not enough."""
 
 HALTING_BIOS = Path("/usr/share/qemu/halting-bios")
-"""QEMU finds it by its name. With a path in ``args``, a VM would not be confined."""
 MEMORY_CONTENT = Path("/run/memory-content")
 MEMORY_ADDRESS = 8 * MIB
 ALTERNATING_WRITER = bytes.fromhex(
@@ -91,7 +99,7 @@ def qm(*words, warns=False, **options):
     status, text = run(qm_program.main, *words, *(w for k, v in options.items() for w in (f"--{k}", v)))
     assert status == 0, text
     assert ("WARN" in text) == warns, text
-    assert "runs as root" not in text or "'args' names a path" in text, text
+    assert "runs as root" not in text, text
     return text
 
 
@@ -186,9 +194,53 @@ def fill_memory():
 
 
 def memory(size):
-    with tempfile.NamedTemporaryFile(dir="/run") as dump:
-        ask(host.settings, VM, "pmemsave", {"val": MEMORY_ADDRESS, "size": size, "filename": dump.name})
-        return dump.read()
+    address = int(human_command(host.settings, VM, f"gpa2hva {MEMORY_ADDRESS}").split()[-1], 16)
+    with Path(f"/proc/{running_pid(host.settings, VM)}/mem").open("rb", buffering=0) as process:
+        return os.pread(process.fileno(), size, address)
+
+
+def guest_io(key, *commands):
+    """QEMU does not return a request's error, so check the data afterwards."""
+    for command in (*commands, "flush"):
+        assert human_command(host.settings, VM, f'qemu-io -d {key} "{command}"') == ""
+
+
+def write_and_zero(key, volid):
+    """Make the requests for which QEMU calls ``fallocate``, and check their results."""
+    zeroes = ("write -z 0 64k", "write -z -u 64k 64k", "write -P 0 128k 64k")
+    guest_io(key, "write -P 1 0 256k", *zeroes, "write -P 2 2M 4k", "discard 3M 1M", "write -P 3 3M 4k")
+    expected = bytes(3 * 65536) + b"\1" * 65536
+    data = content(volid, 4 * MIB)
+    assert data[: len(expected)] == expected
+    assert (data[2 * MIB : 2 * MIB + 4096], data[3 * MIB : 3 * MIB + 4096]) == (b"\2" * 4096, b"\3" * 4096)
+
+
+def is_granted(volid):
+    status = local_path(storages.location(volid)).stat()
+    return status.st_gid == vm_rights.GROUP or bool(status.st_mode & stat.S_IWOTH)
+
+
+class Replica:
+    """The target of a replication, in memory."""
+
+    def __init__(self, volid):
+        self.volid, self.content, self.states = volid, bytearray(), {}
+
+    def prepare(self, offer):
+        self.state, self.content = offer.state, self.content.ljust(offer.sizes[self.volid], b"\0")
+        return {self.volid: self.states}
+
+    def data(self, _volid):
+        return ()
+
+    def write(self, _volid, offset, data):
+        self.content[offset : offset + len(data)] = data
+
+    def zero(self, volid, offset, length):
+        self.write(volid, offset, bytes(length))
+
+    def commit(self, _outcomes):
+        self.states = {self.state: ()}
 
 
 @case
@@ -242,6 +294,81 @@ def hot_plugged_disks_are_activated_closed_and_deactivated(storage, can):
     qm("unlink", VM, idlist="scsi0,scsi2", force=1)
     assert volumes_of(storage) == []
     assert_released(storage, can)
+
+
+@case
+def confined_guest_zeroes_discards_and_grows_its_disks(storage, can):
+    create(scsi0=f"{storage}:0.004,discard=on", scsi2="files:0.004", scsihw="virtio-scsi-pci")
+    qm("set", VM, scsi3="files:0.004,snapshot=1")  # its overlay is in /var/tmp
+    qm("start", VM)
+    assert is_confined(host.settings, VM)
+    guest_io("scsi3", "write -P 1 1M 4k")
+    stats = {each["device"]: each["stats"] for each in ask(host.settings, VM, "query-blockstats")}
+    assert stats["drive-scsi3"]["wr_highest_offset"] == MIB + 4096
+    form = "qcow2" if "files" in can else "raw"
+    qm("set", VM, scsi1=f"{storage}:0.004,format={form}")
+    qm("disk", "move", VM, "scsi2", storage, format=form, delete=1)
+    for key in ("scsi0", "scsi1", "scsi2"):
+        write_and_zero(key, volume(key))
+    for key in ("scsi0", "scsi1"):
+        qm("resize", VM, key, "+4M")
+        guest_writes(key, 0x11, 7 * MIB)
+        assert_holds(volume(key), 0x11, 7 * MIB)
+    if "checks-caller" in can:
+        vm_rights.revoke(local_path(storages.location(volume("scsi0"))))
+        guest_io("scsi0", "write -z 7M 64k")
+        assert_holds(volume("scsi0"), 0x11, 7 * MIB)  # so the requests above can fail
+        qm("stop", VM)
+        assert is_granted(volume("scsi1")), "after a migration, the VM runs on another node"
+        qm("create", CLONE)
+        qm("disk", "move", VM, "scsi1", "--target-vmid", CLONE)
+        qm("template", VM)
+        assert not any(map(is_granted, (volume("scsi1", CLONE), volume("scsi2"))))
+    elif storage == "dir":
+        assert not is_granted(volume("scsi0"))
+
+
+@case
+def confined_guest_is_replicated_while_it_writes(storage, can):
+    """Only local disks are replicated, so a storage that is always shared holds the VM's other disk."""
+    local = "files" if "shared" in can else storage
+    with unshared() if storage == "lvm" else nullcontext():
+        create(scsi0=f"{local}:0.008,discard=on", scsi1=f"{storage}:0.004", scsihw="virtio-scsi-pci")
+        replicate_twice()
+
+
+@contextmanager
+def unshared():
+    assert run(pvesh.main, "set", "/storage/lvm", "--shared", 0)[0] == 0
+    try:
+        yield
+    finally:
+        run(pvesh.main, "set", "/storage/lvm", "--shared", 1)
+
+
+def replicate_twice():
+    qm("start", VM)
+    assert is_confined(host.settings, VM)
+    disk, size = volume("scsi0"), 8 * MIB
+    replica = Replica(disk)
+    guest_io("scsi0", "write -P 1 0 64k", "write -P 2 1M 1M", "write -P 3 6M 64k")
+    for number in range(2):
+        expected, source = content(disk, size), VmSource(host, VM, [disk])
+        original = source.cut
+
+        @contextmanager
+        def cut_and_write(state, number=number, original=original):
+            with original(state) as views:  # for a hole, QEMU zeroes the scratch file
+                guest_io(
+                    "scsi0", f"write -P 4 {3 + number}M 4k", f"write -P {5 + number} 6M 4k", "discard 1M 1M"
+                )
+                yield views
+
+        source.cut = cut_and_write
+        result = replicate(source, replica, f"{VM}-0.{number}", log=print)
+        assert replica.content[:size] == expected != content(disk, size)
+        assert result.compared == []
+    assert result.sent[disk] <= MIB + 2 * 65536
 
 
 @case

@@ -9,6 +9,7 @@ from lab.cluster import wait_mounted
 from lab.storage.ceph import ADMIN_KEYRING, ExternalCeph
 from tests.lab.storage.support_contract import Contract
 from tests.lab.storage.support_lvm import speed_up
+from tests.support.samba import SAMBA
 
 _SOURCE = Path(__file__).with_name("support_node_vm_life.py").read_text()
 CASES = [
@@ -70,3 +71,30 @@ def add_local_storages(node):
 def add_zfs(node):
     node.run(["sh", "-ec", f"modprobe zfs; zpool create tank {node.spare_disk}"], timeout=120)
     node.run(["pvesm", "add", "zfspool", "zfspool", "--pool", "tank", "--sparse", "1"])
+
+
+def add_zfs_directory(node):
+    """Add the directory ``zfsdir`` on a dataset. As with a root on ZFS, scratch files are in one too."""
+    script = """
+        zfs create tank/files; zfs create -o mountpoint=/var/tmp tank/scratch; chmod 1777 /var/tmp
+        pvesm add dir zfsdir --path /tank/files --content images
+    """
+    node.run(["sh", "-ec", script], timeout=120)
+
+
+def add_shares(node):
+    """Let a node with Samba serve itself ``cifs``, ``nfs``, and ``squashed`` with root_squash."""
+    node.write_file("/etc/samba/smb.conf", SAMBA.format(place="/srv/samba"))
+    script = f"""
+        mkdir -p /srv/nfs /srv/squashed /srv/samba/open; chown nobody /srv/squashed
+        echo '/srv/nfs *(rw,no_root_squash,no_subtree_check)' > /etc/exports
+        echo '/srv/squashed *(rw,root_squash,no_subtree_check)' >> /etc/exports
+        printf '[nfsd]\\ngrace-time=10\\n' > /etc/nfs.conf
+        systemctl start nfs-server; systemctl restart smbd
+        for name in nfs squashed; do
+            pvesm add nfs $name --server {node.address()} --export /srv/$name --options vers=4.2 \\
+                --content images
+        done
+        pvesm add cifs cifs --server {node.address()} --share open --content images
+    """
+    node.run(["sh", "-ec", script], timeout=120)

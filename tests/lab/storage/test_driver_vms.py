@@ -11,7 +11,9 @@ from tests.lab.storage.support_vm_life import (
     VmLife,
     add_local_storages,
     add_rbd,
+    add_shares,
     add_zfs,
+    add_zfs_directory,
     install_swtpm,
     prepare,
 )
@@ -39,7 +41,20 @@ def zfs_node(laboratories):
     with laboratories.lab(nodes=1, kernel="qemu", zfs=True, daemons=False) as lab:
         install_swtpm(lab.nodes[0])
         prepare(lab.nodes[0])
+        add_zfs(lab.nodes[0])
         yield lab.nodes[0]
+
+
+@pytest.fixture(scope="module")
+def share_node(laboratories):
+    with laboratories.lab(nodes=1, kernel="uml", packages=["samba", "cifs-utils"], daemons=False) as lab:
+        prepare(lab.nodes[0])
+        add_shares(lab.nodes[0])
+        yield lab.nodes[0]
+
+
+def add_directory(node):
+    node.run(["pvesm", "add", "dir", "dir", "--path", "/srv/dir", "--content", "images"])
 
 
 STORAGES = {
@@ -48,9 +63,17 @@ STORAGES = {
     "lvmthin": ("uml_node", None),
     "lvm": ("uml_node", None),
     "krbd": ("uml_node", lambda node: add_rbd(node, "krbd", "--krbd", "1")),
-    "zfspool": ("zfs_node", add_zfs),
+    "zfspool": ("zfs_node", None),
 }
 """By the name of the storage, which is also its kind: the node's fixture, and what adds the storage."""
+FILE_STORAGES = {
+    "zfsdir": ("zfs_node", add_zfs_directory),
+    "nfs": ("share_node", None),
+    "squashed": ("share_node", None),
+    "cifs": ("share_node", None),
+    "dir": ("namespace_node", add_directory),
+}
+"""The same for those that run only the cases that depend on a confined process's rights."""
 
 
 @pytest.fixture(
@@ -58,7 +81,15 @@ STORAGES = {
     params=[pytest.param(name, marks=() if name == "rbd" else pytest.mark.long) for name in STORAGES],
 )
 def life(request):
-    fixture, add = STORAGES[request.param]
+    yield from serve(request, *STORAGES[request.param])
+
+
+@pytest.fixture(scope="module", params=FILE_STORAGES)
+def file_life(request):
+    yield from serve(request, *FILE_STORAGES[request.param])
+
+
+def serve(request, fixture, add):
     node = request.getfixturevalue(fixture)
     if add is not None:
         add(node)
@@ -66,7 +97,7 @@ def life(request):
         yield life
 
 
-SLOW = ("backups_", "clones_", "efi_", "hot_plugged_", "snapshot_of_a_writing_")
+SLOW = ("backups_", "clones_", "confined_", "efi_", "hot_plugged_", "snapshot_of_a_writing_")
 
 
 @pytest.mark.parametrize(
@@ -79,17 +110,11 @@ def test_vm(life, case, allow_warnings):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "case", [case for case in CASES if case.startswith(("clones_", "efi_", "hot_plugged_"))]
-)
+@pytest.mark.parametrize("case", [case for case in CASES if case.startswith(("confined_", "backups_"))])
 @pytest.mark.timeout(1800)
-def test_vm_confined(life, case, allow_warnings):
+def test_vm_on_files(file_life, case, allow_warnings):
     allow_warnings("is not cleaned up yet: trying again")
-    life.node.run(["qm", "confinement", "enable"])
-    try:
-        life.run(case)
-    finally:
-        life.node.run(["qm", "confinement", "disable"])
+    file_life.run(case)
 
 
 @pytest.mark.long

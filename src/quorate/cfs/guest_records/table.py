@@ -101,6 +101,7 @@ RECORDS: Final = (
     _REPLICAS,  # before the marks, which say that a replica is outdated
     Row("nodes/{node}/released-volumes/{vmid}"),
     RESTORING,
+    Row("priv/ceph-guests/{vmid}.*", Fate.KEEP),  # until Ceph has deleted the user
     Row("protection/{vmid}.json"),
     Row("replica-losses/{vmid}"),
     Row("replica-marks/{vmid}.*"),

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from quorate.guests.core import lifecycle
 from quorate.guests.core.guest import Guest
+from quorate.guests.qemu.confinement.ceph_users import revoke_unused
 
 
 def destroy_guest(
@@ -40,6 +41,7 @@ def destroy_guest(
             remaining = guest.free_volumes(owned)
             if not force:
                 lifecycle.require_freed(config, remaining)
+            revoke_unused(config.host, config.vmid, {})
             guest.remove_runtime_files()
 
         lifecycle.remove_guest(config, owned, free=free, forget=forget)

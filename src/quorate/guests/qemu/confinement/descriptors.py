@@ -43,6 +43,8 @@ class FileSets:
         """
         fds = [os.open(path, mode | os.O_CLOEXEC | os.O_NOCTTY)]
         closing.callback(os.close, fds[0])
+        if stat.S_ISREG(os.fstat(fds[0]).st_mode):
+            grant_rights(Path(path), is_written=mode == os.O_RDWR)
         try:  # QEMU 10 also needs this flag to match
             fds.append(os.open(f"/proc/self/fd/{fds[0]}", mode | os.O_CLOEXEC | os.O_DIRECT))
             closing.callback(os.close, fds[1])
@@ -103,15 +105,16 @@ def drive_options(
     """
     key, child = ("file", "file") if "file" in options else ("file.file.filename", "file.file")
     path, form = options.get(key, ""), options.get("format" if key == "file" else "file.driver", "raw")
+    is_written = options.get("readonly") != "on" and options.get("snapshot") != "on"
     if path.startswith("rbd:"):
         from quorate.guests.qemu.confinement.ceph import limited_filename
         from quorate.node.host import Host
 
-        name = limited_filename(Host(settings=settings), Jail(settings, vmid), path, is_starting=is_starting)
+        host, jail = Host(settings=settings), Jail(settings, vmid)
+        name = limited_filename(host, jail, path, is_starting=is_starting, is_written=is_written)
         return {**options, key: name}
     if not _is_passable(path):
         return options
-    is_written = options.get("readonly") != "on" and options.get("snapshot") != "on"
     bases = list(_bases(Path(path), form))  # first: a refused image is never exposed
     if is_written:
         note_writable(settings, path, form)
@@ -123,6 +126,25 @@ def drive_options(
         prefix += "backing."
         options |= {f"{prefix}driver": base_format, f"{prefix}file.filename": provide(str(base), os.O_RDONLY)}
     return options
+
+
+def grant_rights(path: Path, *, is_written: bool) -> None:
+    """Let a confined process do with a descriptor of this file what root could. Raises OSError."""
+    from quorate.storage.backends.files import reserve, vm_rights  # most clients of the monitor pass no file
+
+    vm_rights.grant(path, is_written=is_written)
+    if is_written:
+        reserve.share_reserve(path)
+
+
+def need_of_file(path: Path, *, is_written: bool) -> str | None:
+    """Return why `grant_rights` would fail. Raises OSError."""
+    from quorate.storage.backends.files import vm_rights
+
+    with suppress(FileNotFoundError):  # a cloud-init drive that the start creates
+        if vm_rights.needs_root(path, is_written=is_written):
+            return "is on a file system that refuses every user but root"
+    return None
 
 
 def note_writable(settings: Settings, path: str, form: str) -> None:

@@ -19,9 +19,10 @@ from quorate.base.process import sandbox
 from quorate.base.settings import Settings
 from quorate.guests.qemu.run.paths import DIRECTORY, EVENT_SOCKET
 from quorate.guests.qemu.run.runtime import CONFINED, FIRST_UID, RuntimeFiles
+from quorate.storage.backends.files import vm_rights
 
-GID: Final = FIRST_UID
-"""Of all confined VMs. It grants only qmeventd's socket."""
+GID: Final = vm_rights.GROUP
+"""Of all confined VMs. It grants qmeventd's socket, and rights on the files that were passed."""
 
 _SHARED: Final = ("usr/lib", "usr/share")
 _SAVED_MODULES: Final = "run/qemu"

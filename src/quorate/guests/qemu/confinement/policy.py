@@ -14,6 +14,7 @@ from quorate.cfs.client import Cfs
 from quorate.config.guest import is_true
 from quorate.guests.qemu.config.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of
 from quorate.guests.qemu.confinement.arguments import need_of_arguments
+from quorate.guests.qemu.confinement.descriptors import need_of_file
 from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.run.runtime import FIRST_TPM_UID, FIRST_UID
 from quorate.node.host import Host
@@ -136,6 +137,10 @@ def _need_of_drive(host: Host, drive: Drive, *, is_forced: bool) -> str | None:
         with suppress(VolumeMissingError):  # a cloud-init drive that the start creates
             return need_of_image(host, location, name.owner)
         return None
+    if isinstance(location, File) and (
+        need := need_of_file(location.path, is_written=_is_written(drive) and not name.is_base)
+    ):
+        return need
     if drive.format not in FORMATS or is_forced:
         return None
     if not isinstance(location, File):
@@ -153,12 +158,18 @@ def _need_of_path(drive: Drive, *, is_forced: bool) -> str | None:
     is_generic = drive.file.startswith("/dev/sg") or path.is_char_device()
     if is_generic or (drive.file.startswith("/dev/") and is_true(drive.options.get("scsiblock"))):
         return "passes SCSI commands through"  # the kernel refuses UNMAP and reservations to other users
+    if path.is_absolute() and path.is_file() and (need := need_of_file(path, is_written=_is_written(drive))):
+        return need
     if is_forced:
         return None
     if not path.is_absolute():
         return "is neither a volume nor a path"
     # Nothing records that such a header cannot be trusted any more
     return None if drive.format == "raw" else f"is a {drive.format} image outside the storages"
+
+
+def _is_written(drive: Drive) -> bool:
+    return not (drive.is_cdrom or any(is_true(drive.options.get(name)) for name in ("ro", "snapshot")))
 
 
 def _owner_of_uid(settings: Settings, uid: int) -> str | None:

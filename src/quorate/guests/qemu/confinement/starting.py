@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import Runner, run_command
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.confinement.descriptors import FileSets, drive_options
+from quorate.guests.qemu.confinement.descriptors import FileSets, drive_options, grant_rights
 from quorate.guests.qemu.confinement.jail import GID, Jail
 from quorate.guests.qemu.disks.volume_access import escaped
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
@@ -78,9 +79,19 @@ def confirm_start(host: Host, vmid: int, pid: int, argv: Sequence[str], *, is_in
         Jail(host.settings, vmid).record_start(pid, argv)
         if not is_confined(host.settings, vmid):
             raise GuestError(f"start failed: the process of VM {vmid} has not changed its user; check 'args'")
+        if any("snapshot=on" in word for word in argv):
+            _grant_overlays(pid)
         if is_incoming:
             with Monitor(host.settings, vmid) as monitor:
                 _check_opened(monitor.unpassed_nodes(), argv)
+
+
+def _grant_overlays(pid: int) -> None:
+    """QEMU has created these files itself, while it was root."""
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # closed meanwhile
+            if _OVERLAY.fullmatch(str(link.readlink()).removesuffix(" (deleted)")):
+                grant_rights(link, is_written=True)
 
 
 def _check_opened(nodes: Sequence[Mapping[str, Any]], argv: Sequence[str]) -> None:

@@ -20,6 +20,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.volume_changes import release_volume_name
 from quorate.guests.qemu.config.configuration import lock_path
 from quorate.guests.qemu.config.drives import DISKS, volumes
+from quorate.guests.qemu.confinement.ceph_users import revoke_closed
 from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.node.host import Host
@@ -78,18 +79,13 @@ def deactivate_volumes(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
     if running_pid(host.settings, vmid) is not None:
         return
     for volid in dict.fromkeys([*recorded_volumes(host.settings, vmid), *_used(conf).values()]):
-        deactivate_volume(host, vmid, volid)
+        _deactivate(host, vmid, volid)
 
 
 def deactivate_volume(host: Host, vmid: int, volid: str) -> None:
-    """Deactivate a volume that the VM has closed, unless another VM here uses it. A failure is a warning."""
-    settings = host.settings
-    try:
-        if not any(volid in recorded_volumes(settings, vm) for vm in recorded_vms(settings) if vm != vmid):
-            _deactivate_when_closed(host, volid)
-        _forget(settings, vmid, [volid])
-    except StorageError as err:
-        host.out.warning(f"volume '{volid}' stays active on node '{host.node}': {err}")
+    """Deactivate a volume that the VM has closed for good, and revoke its key. A failure is a warning."""
+    _deactivate(host, vmid, volid)
+    revoke_closed(host, vmid, volid)
 
 
 def deactivate_unused(host: Host, vmid: int, conf: Mapping[str, str], volids: Iterable[str]) -> None:
@@ -157,6 +153,17 @@ def recorded_vms(settings: Settings) -> list[int]:
 
 def _used(conf: Mapping[str, str]) -> dict[str, str]:
     return {key: volid for key, volid in volumes(conf) if key in DISKS}
+
+
+def _deactivate(host: Host, vmid: int, volid: str) -> None:
+    """Unless another VM on this node uses the volume."""
+    settings = host.settings
+    try:
+        if not any(volid in recorded_volumes(settings, vm) for vm in recorded_vms(settings) if vm != vmid):
+            _deactivate_when_closed(host, volid)
+        _forget(settings, vmid, [volid])
+    except StorageError as err:
+        host.out.warning(f"volume '{volid}' stays active on node '{host.node}': {err}")
 
 
 def _deactivate_when_closed(host: Host, volid: str) -> None:

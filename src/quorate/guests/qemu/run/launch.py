@@ -19,6 +19,7 @@ from quorate.base.process.units import in_vm_scope, is_systemd_running
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import nics
+from quorate.guests.qemu.confinement.ceph_users import revoke_unused
 from quorate.guests.qemu.confinement.jail import Jail
 from quorate.guests.qemu.confinement.policy import NOT_ENABLED, reason_for_root
 from quorate.guests.qemu.confinement.starting import confined_start, confirm_start
@@ -98,6 +99,8 @@ def launch_plan(
     )
     with raising(GuestError, OSError):
         Jail(host.settings, vmid).remove()  # first: what a former QEMU has left could still change its images
+    if plan.incoming is None:
+        revoke_unused(host, vmid, conf)
     with tracking as pause, ExitStack() as undo:
         activate_volumes(host, vmid, conf)
         undo.callback(release_node, host, vmid)

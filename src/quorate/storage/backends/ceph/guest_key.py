@@ -1,4 +1,4 @@
-"""The Ceph settings and key that a confined QEMU gets: a user that can use one pool and nothing else.
+"""The Ceph settings and key that a confined QEMU gets for an image: a user that can open no other.
 
 No message of this module contains a key.
 """
@@ -7,96 +7,95 @@ from __future__ import annotations
 
 import errno
 import hashlib
-import re
-from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, NamedTuple
 
 from quorate.base.errors import raising
-from quorate.base.records import Record
-from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
 from quorate.config.ceph import CephConf, CephConfError
+from quorate.node.host import Host
 from quorate.storage.backends.ceph.client import is_rejected
+from quorate.storage.backends.ceph.guest_users import GuestUser, recorded_users
 from quorate.storage.backends.ceph.keys import parse_key
+from quorate.storage.backends.ceph.rbd_layout import Layer, grants, journal_grants
 from quorate.storage.backends.ceph.rbd_pool import Pool
 from quorate.storage.names import StorageError
 from quorate.storage.tools import ToolError
 
-USER_PREFIX: Final = "quorate-vm-"
-CACHE: Final = "/run/quorate-storage/guest-keys"
-"""The ``ceph`` tool is slow to start, so a node keeps a key for as long as Ceph accepts it."""
-
-_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
-"""What can stand in a capability without quotes."""
 _PRIVATE: Final = ("key", "keyfile", "keyring", "log_file", "admin_socket")
 _DENIED: Final = (errno.EPERM, errno.EACCES)
 
 
+class Credentials(NamedTuple):
+    user: str
+    conf: str
+    """The text of a ceph.conf with the user's key."""
+    is_storage_key: bool = False
+    """The storage's user may not create users, so this is its own key."""
+
+
 @dataclass(frozen=True, slots=True)
 class GuestAccess:
-    """``data_pools``: where the images of this pool may keep their data. Methods raise StorageError."""
+    """Methods raise StorageError."""
 
-    settings: Settings
+    host: Host
     pool: Pool
-    data_pools: frozenset[str]
 
-    def obstacle(self, image: str) -> str | None:
-        """Say what an image needs beyond these pools."""
-        pool, details = self.pool, self.pool.describe(image)
-        if (data := details.get("data_pool", pool.name)) not in {pool.name, *self.data_pools}:
-            return f"keeps its data in pool '{data}'"
-        parent: Mapping[str, Any] = details.get("parent", {})
-        if parent and (parent["pool"], parent.get("pool_namespace", "")) != (pool.name, pool.namespace):
-            return f"is a clone of an image in another pool or namespace ('{parent['pool']}')"
-        names = filter(None, (pool.name, pool.namespace, *self.data_pools))
-        return next(
-            (f"is in '{name}', which no capability can name" for name in names if _is_odd(name)), None
-        )
-
-    def credentials(self, image: str) -> tuple[str, str]:
-        """Return the user and the text of a ceph.conf with its key, with which ``image`` opens."""
-        client = self.pool.client
+    def credentials(
+        self, vmid: int, image: str, layers: list[Layer], storages: list[str], *, is_written: bool
+    ) -> Credentials:
+        """Create the VM's user for an image, unless it exists. ``storages``: all that name this pool."""
+        client, cfs = self.pool.client, self.host.cfs
         if client.monitors and client.keyring is None:
-            return client.user, self._conf(None)  # a Ceph without authentication
-        record = Record(self.settings.at(CACHE) / f"{self.pool.storage}.{self._user}", durable=False)
-        known: dict[str, str] = record.read_if_valid(dict) or {}
-        if "key" in known and self._opens(image, known["key"]):
-            return self._user, self._conf(known["key"])
-        if (key := self._create_user()) is None:
-            return client.user, self._conf(self._own_key())
-        with suppress(OSError):  # only a cache
-            record.write({"key": key})
-        return self._user, self._conf(key)
+            return Credentials(client.user, self._conf(None))  # a Ceph without authentication
+        allowed = grants(layers, image, is_written=is_written)
+        user = GuestUser(vmid, hashlib.sha256("".join(allowed).encode()).hexdigest()[:16], image, storages)
+        with raising(StorageError, CfsError, OSError):
+            for known in recorded_users(cfs, vmid=vmid, image=image):
+                if known.name == user.name and known.key and self._opens(known):
+                    return Credentials(user.name, self._conf(known.key))
+            allowed += journal_grants(layers[0], image) if is_written else []
+            user.save(cfs)  # first, so that no user is left without a record
+            if (key := self._create(user, allowed)) is None:
+                user.forget(cfs)
+                return Credentials(client.user, self._conf(self._own_key()), is_storage_key=True)
+            user._replace(key=key).save(cfs)
+        return Credentials(user.name, self._conf(key))
 
-    @property
-    def _capabilities(self) -> str:
-        space = f" namespace={self.pool.namespace}" if self.pool.namespace else ""
-        pools = dict.fromkeys((self.pool.name, *sorted(self.data_pools)))
-        return ", ".join(f"profile rbd pool={name}{space}" for name in pools)
+    def remove_users(self, image: str) -> None:
+        """Delete all VMs' users for an image that no process has open."""
+        with raising(StorageError, OSError):
+            users = recorded_users(self.host.cfs, image=image)
+        for user in users:
+            if self.pool.storage in user.storages:
+                self.remove_user(user)
 
-    @property
-    def _user(self) -> str:
-        """Other capabilities mean another user, so running VMs keep theirs."""
-        return f"{USER_PREFIX}{self.pool.name}-{hashlib.sha256(self._capabilities.encode()).hexdigest()[:8]}"
+    def remove_user(self, user: GuestUser) -> None:
+        what = f"unable to delete the Ceph user of VM {user.vmid} for '{self.pool.spec(user.image)}'"
+        self.pool.client.run("ceph", ["auth", "rm", f"client.{user.name}"], what, accept=(0, errno.ENOENT))
+        with raising(StorageError, CfsError):
+            user.forget(self.host.cfs)
 
-    def _create_user(self) -> str | None:
+    def _create(self, user: GuestUser, allowed: list[str]) -> str | None:
         """Return its key; None if the storage's user may not manage users, and so is no administrator."""
-        words = ["auth", "get-or-create-key", f"client.{self._user}", "mon", "profile rbd"]
-        what = f"unable to get a Ceph key that is limited to storage '{self.pool.storage}'"
+        # The monitors' profile lets it blocklist a dead holder of the image's lock
+        words = ["auth", "get-or-create-key", f"client.{user.name}", "mon", "profile rbd"]
+        what = f"unable to get a Ceph key that is limited to '{self.pool.spec(user.image)}'"
         try:
-            done = self.pool.client.run("ceph", [*words, "osd", self._capabilities], what)
+            done = self.pool.client.run("ceph", [*words, "osd", ", ".join(allowed)], what)
         except ToolError as err:
             if err.status in _DENIED and not is_rejected(err.stderr) and self.pool.client.user != "admin":
                 return None
             raise
-        return parse_key(done.stdout, self._user)
+        return parse_key(done.stdout, user.name)
 
-    def _opens(self, image: str, key: str) -> bool:
-        client = replace(self.pool.client, user=self._user, keyring=None, keyfile=Path("/dev/stdin"))
+    def _opens(self, user: GuestUser) -> bool:
+        client = replace(self.pool.client, user=user.name, keyring=None, keyfile=Path("/dev/stdin"))
         try:
-            client.run("rbd", ["info", self.pool.spec(image)], "unable to open the image", stdin=key)
+            client.run(
+                "rbd", ["info", self.pool.spec(user.image)], "unable to open the image", stdin=user.key
+            )
         except ToolError as err:
             if err.status not in _DENIED:
                 raise
@@ -105,7 +104,7 @@ class GuestAccess:
 
     def _own_key(self) -> str:
         client = self.pool.client
-        path = client.keyring or self.settings.mountpoint / f"priv/ceph.client.{client.user}.keyring"
+        path = client.keyring or self.host.settings.mountpoint / f"priv/ceph.client.{client.user}.keyring"
         with raising(StorageError, OSError):
             return parse_key(path.read_text(errors="replace"), client.user)
 
@@ -126,7 +125,3 @@ class GuestAccess:
         if key is not None:
             result.set("global", "key", key)
         return result.to_text()
-
-
-def _is_odd(name: str) -> bool:
-    return _NAME.fullmatch(name) is None

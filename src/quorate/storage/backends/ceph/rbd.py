@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.storage.backends.block import BlockDriver
-from quorate.storage.backends.ceph import rbd_diff, rbd_users
+from quorate.storage.backends.ceph import rbd_diff, rbd_layout, rbd_users
 from quorate.storage.backends.ceph.client import DEFAULT_POOL, parse_monitors, storage_client
 from quorate.storage.backends.ceph.guest_key import GuestAccess
 from quorate.storage.backends.ceph.keys import CephKeys
@@ -29,6 +29,7 @@ from quorate.storage.names import (
     VolumeMissingError,
     VolumeName,
 )
+from quorate.storage.references import MARK
 from quorate.storage.tools import MissingToolError, ToolError, require_tool, run_tool
 from quorate.storage.transfer import raw_streams
 from quorate.storage.transfer.flushing import flush_device
@@ -119,9 +120,21 @@ class RbdDriver(BlockDriver):
             keyring=pool.client.keyring,
         )
 
-    def guest_access(self, data_pools: frozenset[str]) -> GuestAccess:
-        """Return what a confined QEMU may use. No I/O."""
-        return GuestAccess(self.host.settings, self._pool, data_pools)
+    @property
+    def guest_access(self) -> GuestAccess:
+        """Manages the keys of confined VMs."""
+        return GuestAccess(self.host, self._pool)
+
+    def layers(self, volume: VolumeName, snapshot: str | None = None) -> list[rbd_layout.Layer]:
+        """Return an image and its ancestors; refuse one whose header claims another image's objects."""
+        try:
+            return rbd_layout.read_layers(self._pool, volume.file, snapshot)
+        except rbd_layout.ForeignHeaderError as err:
+            raise StorageError(
+                f"volume '{self.volid(volume)}' {err}. If no administrator did that, a guest has taken over"
+                " its QEMU process: restore it from a backup. Otherwise remove"
+                f" '{self.host.cfs.root / MARK.format(vmid=volume.owner)}'"
+            ) from err
 
     # Volumes
 
@@ -141,6 +154,7 @@ class RbdDriver(BlockDriver):
             snapshots = pool.snapshots(image)
         except VolumeMissingError:
             if image not in pool.names():
+                self._remove_users_of_deleted(volume)
                 return False
             snapshots = []
         if snapshots:
@@ -149,6 +163,7 @@ class RbdDriver(BlockDriver):
         for snapshot in snapshots:
             self._remove_snapshot(volume, snapshot)
         pool.work("delete", image, "rm", pool.spec(image), report=self.host.out.line)
+        self._remove_users_of_deleted(volume)
         return True
 
     def check_unused(self, volume: VolumeName) -> None:
@@ -179,6 +194,7 @@ class RbdDriver(BlockDriver):
 
     def activate_volume(self, volume: VolumeName, snapshot: str | None = None) -> Location:
         self.size_at(volume, snapshot)  # QEMU would wait for minutes if Ceph is down, and hide the reason
+        self._check_header(volume, snapshot)
         if self._krbd:
             # Windows reuses pages that are being read into, which fails the kernel's checksums
             self._kernel(volume, snapshot).map(rxbounce=True)
@@ -188,6 +204,7 @@ class RbdDriver(BlockDriver):
 
     def map_volume(self, volume: VolumeName, snapshot: str | None = None) -> Path:
         self.size_at(volume, snapshot)
+        self._check_header(volume, snapshot)
         return self._kernel(volume, snapshot).map(rxbounce=self._krbd)
 
     def deactivate_volume(self, volume: VolumeName, snapshot: str | None = None) -> None:
@@ -214,6 +231,7 @@ class RbdDriver(BlockDriver):
     def rename(self, volume: VolumeName, new: VolumeName) -> None:
         pool = self._pool
         self._release(volume)
+        self.guest_access.remove_users(volume.file)
         with self.lock():
             if new.file in pool.names():
                 raise VolumeExistsError(f"volume '{self.volid(new)}' already exists")
@@ -258,6 +276,7 @@ class RbdDriver(BlockDriver):
             self._snapshot(base, BASE_SNAPSHOT)
             return base
         self._release(volume)
+        self.guest_access.remove_users(image)
         for snapshot in pool.snapshots(image):
             if snapshot.name == BASE_SNAPSHOT:  # from an interrupted attempt; the guest may have run since
                 self._remove_snapshot(volume, snapshot)
@@ -269,6 +288,7 @@ class RbdDriver(BlockDriver):
 
     def clone(self, volume: VolumeName, vmid: int, snapshot: str | None = None) -> VolumeName:
         parent = self._snapshot(volume, snapshot or BASE_SNAPSHOT)
+        self._check_header(volume, parent.name)
         spec = self._pool.spec(volume.file, parent.name)
         if not parent.protected:
             try:
@@ -292,6 +312,7 @@ class RbdDriver(BlockDriver):
     def read_pieces(
         self, volume: VolumeName, snapshot: str | None, size: int
     ) -> Generator[tuple[int, bytes], None, None]:
+        self._check_header(volume, snapshot)
         # Only with --whole-object does Ceph use the object map instead of querying every object
         arguments = ["export-diff", "--whole-object", self._pool.spec(volume.file, snapshot), "-"]
         with running(self._pool.client, arguments, "unable to read the image", read=True) as rbd:
@@ -377,8 +398,21 @@ class RbdDriver(BlockDriver):
                 f"volume '{self.volid(volume)}' is open or mapped on {', '.join(hosts)}: stop what uses it"
                 " there; after a crash, retry in 30 s"
             )
+        with contextlib.suppress(VolumeMissingError):  # its deletion was interrupted
+            self._check_header(volume)
         for snapshot in (*kernel.mapped_snapshots(), None):
             self.deactivate_volume(volume, snapshot)
+
+    def _check_header(self, volume: VolumeName, snapshot: str | None = None) -> None:
+        """Call this before the storage's key follows a header that a confined process could write."""
+        if self.host.cfs.exists(MARK.format(vmid=volume.owner)):
+            self.layers(volume, snapshot)
+
+    def _remove_users_of_deleted(self, volume: VolumeName) -> None:
+        try:
+            self.guest_access.remove_users(volume.file)
+        except StorageError as err:  # their keys open nothing any more
+            self.host.out.warning(str(err))
 
     @contextlib.contextmanager
     def _released(self, volume: VolumeName) -> Iterator[None]:

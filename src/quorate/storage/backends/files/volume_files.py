@@ -28,7 +28,14 @@ from quorate.node.host import Host
 from quorate.storage import space
 from quorate.storage.archive_names import parse_archive_name
 from quorate.storage.backends.disk_names import free_disk_name
-from quorate.storage.backends.files import mount_points, share_identity, shares, unmounting, write_probe
+from quorate.storage.backends.files import (
+    mount_points,
+    share_identity,
+    shares,
+    unmounting,
+    vm_rights,
+    write_probe,
+)
 from quorate.storage.driver import VolumeInfo
 from quorate.storage.identity import guest_disks
 from quorate.storage.identity.marker import Marker
@@ -351,6 +358,7 @@ class DirectoryStorage:
         with self._failing(f"unable to rename '{old}'"):
             self._remove_staging(volume)
             if not new.exists():
+                vm_rights.revoke(old)
                 old.rename(new)
                 new.chmod(0o444)
             elif old.exists():
@@ -369,6 +377,7 @@ class DirectoryStorage:
             path.parent.mkdir(mode=0o750, exist_ok=True)
             flush_directory(path.parent.parent)
             self._remove_staging(volume)
+            vm_rights.revoke(old)
             old.rename(path)
             flush_directory(path.parent)
             flush_directory(old.parent)
