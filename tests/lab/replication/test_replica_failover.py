@@ -223,3 +223,34 @@ def test_ha_starts_a_guest_during_a_long_run(cluster):
     sh(n1, "pvesr run --id 130-0")
     checksum = f"md5sum < $(pvesm path {disk(130)})"
     assert (first_byte(n2, disk(130)), sh(n2, checksum)) == (7, sh(n1, checksum))
+
+
+def test_run_waits_out_an_sshd_that_drops_logins(cluster):
+    n1, n2, _ = cluster.nodes
+    sh(n1, "qm create 150 --virtio0 local:0.001; pvesr create-local-job 150-0 n2 --schedule yearly")
+    wait_for_replica(n1, 150, n2)
+    limit = "/etc/ssh/sshd_config.d/limit.conf"
+    sh(n2, f"echo MaxStartups 1 > {limit}; systemctl restart ssh")
+    try:  # an unfinished login takes the only place until the run has been refused
+        script = """exec 3<> /dev/tcp/n2/22; read -r banner <&3
+            pvesr run --id 150-0 3>&- & run=$!
+            until grep -q 'with error' /var/log/pve/replicate/150-0; do kill -0 $run; sleep 0.1; done
+            exec 3>&-; wait $run"""
+        n1.run(["bash", "-ec", script], timeout=300)
+    finally:
+        sh(n2, f"rm {limit}; systemctl restart ssh")
+    assert sh(n1, "pvesr status --guest 150").split()[-2:] == ["0", "OK"]
+
+
+def test_vm_starts_although_its_replication_record_has_no_space(cluster):
+    n1, n2, _ = cluster.nodes
+    sh(n1, "qm create 151 --virtio0 local:0.001 --kvm 0 --memory 32 --vga none --freeze 1")
+    sh(n1, "pvesr create-local-job 151-0 n2 --schedule yearly")
+    wait_for_replica(n1, 151, n2)
+    record = "/var/lib/pve-manager/replicas/151"
+    sh(n1, f"cp -a {record} kept; mount -t tmpfs -o size=16k none {record}; cp -a kept/. {record}")
+    sh(n1, f"cat /dev/zero > {record}/filler || true")
+    assert "would start" in sh(n1, "qm start 151 --dry-run")
+    sh(n1, f"qm start 151; rm {record}/filler; qm stop 151")
+    sh(n1, f"qemu-io -f raw -c 'write -P 7 0 4k' $(pvesm path {disk(151)}); pvesr run --id 151-0")
+    assert first_byte(n2, disk(151)) == 7

@@ -1,9 +1,11 @@
 """A replica that another program has changed is not called OK, and a truncated one does not start."""
 
+import errno
 import os
 import subprocess
 import time
 from dataclasses import replace
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -14,6 +16,8 @@ from quorate.guests.core.start_probe import Probe, Survey
 from quorate.guests.replication.bitmaps.receiver import Receiver
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.storage.names import StorageError
+from quorate.storage.replicas import files
+from quorate.storage.replicas.guard import ReplicaGuard
 from quorate.storage.replicas.local import open_store
 from quorate.storage.replicas.record import Entry
 from quorate.storage.storages import Storages
@@ -126,3 +130,29 @@ def test_only_a_damaged_qcow2_without_data_of_its_own_is_created_again(
     target.overwrite(offset, data)
     assert target.begin_run().incomplete() == [target.volid] * is_new
     assert target.image.read_bytes().startswith(data, offset) != is_new
+
+
+@pytest.mark.parametrize("has_unfinished_volume", [False, True])
+def test_start_and_its_check_agree_if_the_record_has_no_space(cluster, monkeypatch, has_unfinished_volume):
+    target = Target(cluster, "raw")
+    with target.store.locked():
+        target.store.update({"files:100/vm-100-disk-1.raw": Entry(complete=not has_unfinished_volume)})
+    monkeypatch.setattr(os, "statvfs", lambda _: Mock(f_flag=0, f_bfree=0))
+    monkeypatch.setattr(files, "_File", partial(full_disk, files._File))
+    start = partial(ReplicaGuard(target.host, Storages(target.host).driver).before_use, VOLID, writes=True)
+    if has_unfinished_volume:
+        with pytest.raises(StorageError, match="is full"):
+            Survey(target.host).volume(VOLID)
+        with pytest.raises(StorageError, match="No space left"):
+            start()
+    else:
+        Survey(target.host).volume(VOLID)
+        start()
+    target.store.load()
+    assert target.store.equals(VOLID, "100-0.a") == has_unfinished_volume
+
+
+def full_disk(real, path, mode):
+    if mode == "wb":
+        raise OSError(errno.ENOSPC, "No space left on device")
+    return real(path, mode)

@@ -21,7 +21,7 @@ from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
 from quorate.storage.names import StorageError, guest_of, parse_volume_id
-from quorate.storage.replicas.alterations import check_not_overwritten, check_not_truncated
+from quorate.storage.replicas.alterations import check_claimable, check_not_overwritten, check_not_truncated
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
 from quorate.storage.volumes import backing_file
@@ -117,6 +117,7 @@ class Survey(Probe):
         volume = driver.parse_name(name)
         check_not_truncated(driver, volume)
         check_not_overwritten(driver, volume)
+        check_claimable(driver, volume)
         location = driver.location(volume) if isinstance(driver, DirectoryDriver) else None
         if isinstance(driver, DirectoryDriver) and isinstance(location, File | Directory):
             with suppress(OSError):  # `check_exists` explains it

@@ -10,7 +10,7 @@ from quorate.storage.driver import Driver
 from quorate.storage.location import File
 from quorate.storage.names import StorageError, VolumeName
 from quorate.storage.replicas.paths import durable_directory
-from quorate.storage.replicas.record import RECORD, decode_record
+from quorate.storage.replicas.record import RECORD, Entry, decode_record
 
 
 class Alteration(NamedTuple):
@@ -50,6 +50,26 @@ def check_not_truncated(driver: Driver, volume: VolumeName) -> None:
             f"the replica of '{driver.volid(volume)}' was truncated to {change.size} bytes: let its"
             f" job run. To use what is left, extend it with 'truncate -s {change.recorded_size}'"
         )
+
+
+def check_claimable(driver: Driver, volume: VolumeName) -> None:
+    """Raise StorageError if the replication record would keep a guest from writing to a volume."""
+    directory = durable_directory(driver.host.settings, volume.owner or 0)
+    volid, path = driver.volid(volume), directory / RECORD
+    try:
+        record, space = decode_record(path.read_bytes()), os.statvfs(directory)
+    except FileNotFoundError:
+        return
+    except (OSError, ValueError) as err:
+        raise StorageError(f"unable to read the replication record '{path}': {err}") from err
+    if (entry := record.volumes.get(volid)) is None or (entry == Entry() and record.pending is None):
+        return
+    if not entry.complete:
+        raise StorageError(f"volume '{volid}' is an unfinished replica: let its replication job finish")
+    if space.f_flag & os.ST_RDONLY:
+        raise StorageError(f"unable to update '{path}': its file system is read-only")
+    if not (space.f_bfree or record.is_dispensable):
+        raise StorageError(f"unable to update '{path}': its file system is full")
 
 
 def check_not_overwritten(driver: Driver, volume: VolumeName) -> None:

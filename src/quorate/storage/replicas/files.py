@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -11,6 +12,7 @@ from typing import Final
 from quorate.base.durable import sync_directory
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.storage.names import StorageError
+from quorate.storage.replicas.store import NoSpaceError
 
 LOCK_TIMEOUT: Final = 600.0
 """Seconds. The lock is held while a journal is applied, which a VM's start has to wait for."""
@@ -107,4 +109,5 @@ def _explaining(action: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as err:
-        raise StorageError(f"unable to {action} '{path}': {err.strerror}") from err
+        kind = NoSpaceError if err.errno in (errno.ENOSPC, errno.EDQUOT) else StorageError
+        raise kind(f"unable to {action} '{path}': {err.strerror}") from err

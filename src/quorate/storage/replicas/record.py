@@ -48,6 +48,11 @@ class Record:
     volumes: dict[str, Entry] = field(default_factory=dict)
     pending: Pending | None = None
 
+    @property
+    def is_dispensable(self) -> bool:
+        """Return whether it only saves work: it marks no volume as unfinished."""
+        return self.pending is None and all(entry.complete for entry in self.volumes.values())
+
 
 def state_name(job: str, token: str) -> str:
     """Return the name of a new state. ``token``: random."""

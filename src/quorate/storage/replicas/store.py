@@ -10,7 +10,7 @@ Two invariants hold whenever a process is killed or the power fails:
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Final, Protocol
 
@@ -35,6 +35,10 @@ class Output(Protocol):
         """Write the content to stable storage."""
 
     def close(self) -> None: ...
+
+
+class NoSpaceError(StorageError):
+    """The file system of a record is full."""
 
 
 class Directory(Protocol):
@@ -185,7 +189,15 @@ class Store:
         known = [volid for volid in volids if volid in self.record.volumes]
         entries = {volid: entry for volid in known if (entry := self.entry(volid)) is not None}
         self.require_complete(entries)
-        self.update(dict.fromkeys(entries, Entry()))
+        try:
+            self.update(dict.fromkeys(entries, Entry()))
+        except NoSpaceError:
+            if not self.record.is_dispensable:
+                raise
+            # A full disk must not keep a guest down. Without a record, the next run compares the volumes.
+            write_record(self.directory, Record())
+            with suppress(NoSpaceError):  # the former record's space may be enough
+                write_record(self.directory, self.record)
         return entries
 
     def require_complete(self, volids: Iterable[str]) -> None:
