@@ -9,6 +9,8 @@ from typing import Any, Final
 
 HEALTH_KEY: Final = "kv/health"
 """A node's health report, which has its ``time``."""
+FACTS_KEY: Final = "kv/health-facts"
+"""What a node's health daemon has found out for the others."""
 MAX_VALUE: Final = 32_768
 """Bytes that pmxcfs accepts."""
 

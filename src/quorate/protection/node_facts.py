@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
-from quorate.cfs.packed import pack, unpack
+from quorate.cfs.packed import FACTS_KEY, pack, unpack
 from quorate.cfs.peers import proxmox_nodes
 
-KEY: Final = "kv/health-facts"
+KEY: Final = FACTS_KEY
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

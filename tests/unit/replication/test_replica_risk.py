@@ -433,3 +433,12 @@ def test_protect_makes_a_typed_limit_that_of_the_job(replicated, monkeypatch, ty
     for step in steps():
         step.run()
     assert (replicated.api("GET", JOBS)[0].get("max_loss"), steps()) == (limit, [])
+
+
+@pytest.mark.parametrize(("found_after", "is_held"), [(-1, False), (1, True)])
+def test_replica_that_its_node_has_found_altered_is_held(replicated, monkeypatch, found_after, is_held):
+    facts = pack({"missing_replicas": {"100": int(replicated.now) + found_after}})
+    monkeypatch.setattr(Cfs, "status_get", lambda _, key, node=None: facts)
+    assert ("another program" in die_after(replicated, 5, monkeypatch)) == is_held
+    replicated.api("POST", ACCEPT)
+    assert not hold(replicated)

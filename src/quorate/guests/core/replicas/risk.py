@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError, Guest
-from quorate.cfs.packed import HEALTH_KEY, unpack
+from quorate.cfs.packed import FACTS_KEY, HEALTH_KEY, unpack
 from quorate.config.availability import ha
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.jobs import find_job
@@ -57,6 +57,7 @@ def assess(
     is_alive: bool = False,
     doubt: int = 0,
     expires: int | None = None,
+    is_altered: bool = False,
 ) -> Risk:
     """``alive_at``: when the guest's node last ran. ``is_wanted``: HA has been asked to start the guest.
 
@@ -71,6 +72,8 @@ def assess(
         return Risk(loss=loss, may_lack_disks=marks.get(Mark.PARTIAL) == replica.time)
     if missed and not (is_wanted and missed == [Mark.STOP]):
         reason = f"its replica is older than {_EVENTS[missed[0]]}"
+    elif is_altered:
+        reason = "a volume of its replica is missing, or another program has changed it"
     elif max_loss is not None and certain > max_loss:
         reason = f"its replica is behind by more than the job's limit of {age_text(max_loss)}"
     elif max_loss is None and expires is not None and replica.time + certain > expires:
@@ -103,6 +106,7 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float, guest: Guest | 
         is_wanted=is_wanted,
         is_alive=is_alive,
         doubt=doubt,
+        is_altered=not is_alive and _is_altered(cfs, vmid, replica),  # until then, the start check reports it
         expires=usable_until(job, replica.time) if job else None,
     )
 
@@ -110,6 +114,14 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float, guest: Guest | 
 def is_online(cfs: Cfs, node: str) -> bool:
     member = cfs.members().nodes.get(node)
     return member is not None and member.online
+
+
+def _is_altered(cfs: Cfs, vmid: int, replica: Replica) -> bool:
+    """Return whether the replica's node has reported that since the last run."""
+    with suppress(CfsError, ValueError, TypeError, LookupError):
+        facts = unpack(cfs.status_get(FACTS_KEY, replica.node) or b"")
+        return int(facts["missing_replicas"][str(vmid)]) > replica.time
+    return False
 
 
 def _last_report(cfs: Cfs, node: str, since: int) -> tuple[int, int] | None:
