@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import field
-from typing import Any
+from typing import Any, Final
 
 from quorate.access.directory import directory_of
-from quorate.backup.job_state import read_state
+from quorate.backup.job_state import JobState, read_state
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.backup.options import job_target
 from quorate.backup.status import read_status
@@ -16,11 +16,14 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
 from quorate.config.availability import ha
-from quorate.config.backup.jobs import Job
+from quorate.config.backup.jobs import FILE as JOBS_FILE, Job
 from quorate.config.backup.status import BackupStatus, origin_path
 from quorate.config.guest import path_of
 from quorate.guests.core.lifecycle import WITHOUT_DATA
 from quorate.guests.core.replicas.records import Replica, read_replicas
+
+START_SECONDS: Final = 60
+"""For the scheduler to start a job that is due."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,8 +113,7 @@ def is_overdue(settings: Settings, guest: Protection, jobs: Sequence[Job], now: 
     except FileNotFoundError:  # it has just moved
         return False
     return bool(jobs) and all(
-        (state := read_state(settings, job.id)) and has_missed_two(job, max(changed, state.updated), now)
-        for job in jobs
+        has_missed_two(job, max(changed, _updated(settings, job, now)), now) for job in jobs
     )
 
 
@@ -122,9 +124,14 @@ def is_test_overdue(settings: Settings, vmid: int, tests: Sequence[Job], last: i
     except FileNotFoundError:
         return False
     return bool(tests) and all(
-        (state := read_state(settings, job.id)) and has_missed_two(job, max(since, state.updated), now)
-        for job in tests
+        has_missed_two(job, max(since, _updated(settings, job, now)), now) for job in tests
     )
+
+
+def is_job_overdue(settings: Settings, job: Job, scheduler_started: float, now: float) -> bool:
+    """Return whether this node has no record of starting a job that was due twice."""
+    last = max(_updated(settings, job, now), (read_state(settings, job.id) or JobState()).time)
+    return has_missed_two(job, int(max(last, scheduler_started)), now - START_SECONDS)
 
 
 def pool_by_vmid(settings: Settings) -> dict[int, str]:
@@ -136,3 +143,13 @@ def has_missed_two(job: Job, since: int, now: float) -> bool:
     first = next_run(job, since)
     second = None if first is None else next_run(job, first)
     return second is not None and second < now
+
+
+def _updated(settings: Settings, job: Job, now: float) -> int:
+    """Return when a job was last changed. A full disk may have kept this node from recording that."""
+    if state := read_state(settings, job.id):
+        return state.updated
+    try:
+        return int((settings.mountpoint / JOBS_FILE).stat().st_mtime)
+    except FileNotFoundError:
+        return int(now)

@@ -20,6 +20,8 @@ from quorate.tasks import Upid, UpidError
 TYPE: Final = "realm-sync"
 LOCK: Final = "domain-realm-sync"
 SYNC_KEYS: Final = ("scope", "remove-vanished", "enable-new")
+START_SECONDS: Final = 60
+"""For a scheduler to start a job that is due."""
 _STATES: Final = "priv/jobs"
 
 
@@ -47,6 +49,8 @@ class SyncJob:
 class LastRun:
     time: int
     upid: Upid | None = None
+    error: str | None = None
+    """Why it has no task."""
 
 
 def read_jobs(cfs: Cfs) -> dict[str, SyncJob]:
@@ -84,7 +88,19 @@ def read_last_run(cfs: Cfs, job: str) -> LastRun | None:
         if "upid" in state:
             upid = Upid.parse(str(state["upid"]))
             return LastRun(upid.starttime, upid)
-        return LastRun(int(state["time"]))
+        return LastRun(int(state["time"]), error=str(state["error"]) if "error" in state else None)
+    return None
+
+
+def why_not_run(cfs: Cfs, job: SyncJob, last: LastRun | None, now: float) -> str | None:
+    """Return the problem of a job that has left no task log to show it."""
+    if last is not None and last.error:
+        return last.error
+    with suppress(CalendarError, FileNotFoundError):
+        since = last.time if last else (cfs.root / FILE).stat().st_mtime
+        missed = parse_schedule(job.values.get("schedule", "")).second_after(since)
+        if missed is not None and missed + START_SECONDS < now:
+            return "by its schedule, two runs are overdue"
     return None
 
 
@@ -94,6 +110,7 @@ def write_last_run(cfs: Cfs, job: str, node: str, run: LastRun | None) -> None:
         cfs.remove(_state_file(job))
         return
     state = {"node": node, **({"upid": str(run.upid)} if run.upid else {"time": run.time})}
+    state |= {"error": run.error} if run.error else {}
     cfs.make_directory(_STATES, mode=0o700)
     cfs.write(_state_file(job), json.dumps(state).encode(), mode=0o600)
 

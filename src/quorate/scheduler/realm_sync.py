@@ -9,6 +9,7 @@ from quorate.realmsync.jobs import LOCK, LastRun, SyncJob, read_jobs, read_last_
 from quorate.scheduler.backups import CLOCK_TOLERANCE
 from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT
+from quorate.tasks import TaskError
 
 
 class RealmSyncPlanner:
@@ -44,5 +45,11 @@ class RealmSyncPlanner:
             if (due := self._due(job, now)) is None or due > now:
                 return
             write_last_run(host.cfs, job.id, host.node, LastRun(int(now)))
-            upid = start_sync(host.settings, ROOT, job.values.get("realm", ""), job.options, dry_run=False)
-            write_last_run(host.cfs, job.id, host.node, LastRun(upid.starttime, upid))
+            try:
+                upid = start_sync(
+                    host.settings, ROOT, job.values.get("realm", ""), job.options, dry_run=False
+                )
+                run = LastRun(upid.starttime, upid)
+            except (TaskError, OSError) as err:
+                run = LastRun(int(now), error=f"unable to start its task on {host.node}: {err}")
+            write_last_run(host.cfs, job.id, host.node, run)

@@ -153,6 +153,17 @@ def stop_task(upid: Upid, settings: Settings) -> None:
         raise TaskError(f"task '{upid}' did not end after SIGKILL: its process hangs in the kernel")
 
 
+def kill_task(upid: Upid, settings: Settings, reason: str) -> None:
+    """Kill a task that cannot act on a signal, and end its log with the reason. Does not wait for it."""
+    store = TaskStore(settings)
+    if not (upid.is_running() and _is_writing(upid, store)):  # see `stop_task`
+        return
+    with contextlib.suppress(OSError), os.fdopen(store.open_log(upid, os.O_WRONLY | os.O_APPEND), "w") as log:
+        log.write(f"TASK ERROR: {reason}\n")
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(os.getpgid(upid.pid), signal.SIGKILL)
+
+
 def _wait_while_telling(upid: Upid, store: TaskStore) -> None:
     """Until the task has ended, has told nothing for `STOP_SECONDS`, or takes longer than `STOP_LIMIT`."""
     log = store.open_log(upid)

@@ -11,7 +11,7 @@ from quorate.access.directory import directory_of
 from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.options import Options, job_target
-from quorate.backup.overview import Protection, read_protection
+from quorate.backup.overview import Protection, is_job_overdue, read_protection
 from quorate.backup.restore_test import records
 from quorate.backup.source import BackupError
 from quorate.backup.status import read_periods
@@ -23,6 +23,7 @@ from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
 from quorate.doctor.advice import Destructive, manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.doctor.services import start_time
 from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.local import BACKUP_LOCK
@@ -128,8 +129,10 @@ def _exclusions(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protection
 def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble | None:
     """Report a failed run whose damage no guest's record shows, as after a power cut."""
     state = with_result(host.settings, read_state(host.settings, job.id) or JobState())
-    if state.error is None or job.values.get("node", host.node).lower() != host.node.lower():
+    if job.values.get("node", host.node).lower() != host.node.lower():
         return None
+    if state.error is None:
+        return _overdue_config(host, job)
     records = [
         guest.backup.on(guest.job_targets[job.id], [job.id]) for guest in guests if job.id in guest.jobs
     ]
@@ -137,6 +140,19 @@ def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble 
     if not missed and not job.values.get("cluster-config"):
         return None
     evidence = f"job '{job.id}' on {host.node}: {state.error}"
+    return Trouble(
+        Kind.BACKUP_JOB_FAILED, evidence, ("pvenode task list --typefilter vzdump",), f"job/{job.id}"
+    )
+
+
+def _overdue_config(host: Host, job: Job) -> Trouble | None:
+    """The cluster's configuration has no record of its last backup, as a guest has."""
+    started = start_time(host, "pvescheduler")  # that it is stopped is reported separately
+    if not job.values.get("cluster-config") or job.is_in_cron or started is None:
+        return None
+    if not is_job_overdue(host.settings, job, started, host.clock.now()):
+        return None
+    evidence = f"job '{job.id}' on {host.node}: by its schedule, two runs are overdue"
     return Trouble(
         Kind.BACKUP_JOB_FAILED, evidence, ("pvenode task list --typefilter vzdump",), f"job/{job.id}"
     )
