@@ -36,6 +36,7 @@ def build_id() -> tuple[int, int, int]:
 
 
 def main(path: str, module: str, *arguments: str) -> None:
+    _erase(arguments)
     try:
         connection, pid, process = _hand_over(path, module, arguments)
     except (OSError, EOFError):
@@ -46,6 +47,18 @@ def main(path: str, module: str, *arguments: str) -> None:
             _signal.signal(-status, _signal.SIG_DFL)
         _raise(-status)
     posix._exit(status if status >= 0 else FAILED)
+
+
+def _erase(arguments: tuple[str, ...]) -> None:
+    """Take the arguments, which may be secrets, out of the list of processes. The command shows its own."""
+    size = sum(len(word.encode(sys.getfilesystemencoding(), "surrogateescape")) + 1 for word in arguments)
+    try:
+        with open("/proc/self/stat", "rb") as stat, open("/proc/self/mem", "r+b", 0) as memory:  # noqa: PTH123
+            start, end = map(int, stat.read().rpartition(b")")[2].split()[45:47])
+            if size < end - start:
+                posix.pwrite(memory.fileno(), bytes(size), end - size)
+    except OSError:
+        return  # a kernel may forbid that
 
 
 def _hand_over(path: str, module: str, arguments: tuple[str, ...]) -> tuple[_socket.socket, int, int]:

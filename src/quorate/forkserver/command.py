@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
 from quorate.base.process.ancestry import run_for
-from quorate.base.process.title import set_command_line
+from quorate.base.process.title import public_arguments, set_command_line
 from quorate.forkserver.attributes import DeclinedError, inherit_from
 from quorate.forkserver.client import MAX_REQUEST, build_id
 from quorate.forkserver.execution import set_client
@@ -140,7 +140,7 @@ def _die_with_client(lifeline: int) -> None:
 def _reset_interpreter(name: str, request: Request) -> None:
     """Redo what Python derives from the arguments and the environment when it starts."""
     sys.argv = [name, *request.arguments]
-    set_command_line(sys.argv)
+    set_command_line([name, *public_arguments(request.arguments)])
     os.environb.clear()
     os.environb.update({key: value for key, value in request.environment.items() if key})
     time.tzset()

@@ -99,6 +99,12 @@ def test_no_secret_is_in_a_log_a_listing_or_a_difference(new_lab, allow_warnings
     assert len(accepted) > 50
     assert sum(accepted) > 15
 
+    sh(
+        node,
+        f"pveum user add bob@pve --pass {MARK}; pvesh create /access/users --userid c@pve -password={MARK}",
+    )
+    sh(node, f"pveum user add dan@pve --password {MARK} 0<&-")  # without the fork server
+
     changes = send("GET", "/cluster/history/changes", {"limit": 500})["changes"]
     shown = [str(send("GET", "/cluster/history/show", {"change": each["id"]})) for each in changes]
     assert any("+cipassword" in each for each in shown)

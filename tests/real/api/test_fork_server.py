@@ -177,9 +177,15 @@ def test_lockout_guard_finds_the_ssh_session_among_the_callers_ancestors(server)
     assert shell(line, server.argv(code))[1] == b"True admin\n"
 
 
+def test_neither_process_shows_what_may_be_a_secret(server):
+    caller, pid = server.waiting()
+    shown = [Path(f"/proc/{each}/cmdline").read_bytes().rstrip(b"\0") for each in (pid, caller.pid)]
+    caller.communicate("\n", timeout=30)
+    assert (shown[0], shown[1].endswith(b"\0timeit")) == (b"probe", True)
+
+
 def test_job_control_stops_and_continues_the_command(server):
     caller, pid = server.waiting(process_group=0)
-    assert Path(f"/proc/{pid}/cmdline").read_bytes().startswith(b"probe\0import")
     caller.send_signal(signal.SIGTSTP)
     wait_for(lambda: state(pid) == state(caller.pid) == "T", timeout=30, what="both to stop")
     caller.send_signal(signal.SIGCONT)

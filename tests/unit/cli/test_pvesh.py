@@ -195,6 +195,13 @@ def test_other_nodes_are_asked_by_ssh(
     assert other_node(program, "get", "/nodes/n3") == 255
 
 
+def test_secrets_reach_the_other_node_as_input(other_node, capfd) -> None:
+    program = ["sh", "-c", 'echo "$@"; cat', "ssh"]
+    assert other_node(program, "set", "/nodes/n2", "--count", "password=a b") == 0
+    remote = "pvesh --noproxy set /nodes/n2 --count 'password=a b'"
+    assert capfd.readouterr().out == f"n2 192.0.2.2 -- sh\nexec {remote} < /dev/null\n"
+
+
 def test_how_ssh_ends_is_told(
     other_node: Callable[..., int], monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,14 +1,18 @@
-"""Sets the process name that ``ps``, ``killall`` and the journal show."""
+"""Sets the process name and the arguments that ``ps``, ``killall`` and the journal show."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 COMM: Final = Path("/proc/self/comm")
+MAX_SHOWN: Final = 3
+"""Enough for a command and its object, as in ``qm guest exec 100``."""
 
 
 def set_process_name(name: str) -> None:
@@ -18,6 +22,20 @@ def set_process_name(name: str) -> None:
     """
     with contextlib.suppress(OSError):
         COMM.write_text(name)
+
+
+def public_arguments(arguments: Sequence[str]) -> list[str]:
+    """Return the leading arguments that cannot be secrets. Any option can be one, even abbreviated."""
+    return [*takewhile(lambda word: not re.search("^-|=|://", word), arguments[:MAX_SHOWN])]
+
+
+def hide_arguments(arguments: Sequence[str]) -> None:
+    """Leave only the public ones of this process's ``arguments`` to other users and the journal."""
+    hidden = [*arguments[len(public_arguments(arguments)) :]]
+    with contextlib.suppress(OSError):
+        shown = [*map(os.fsdecode, Path("/proc/self/cmdline").read_bytes().split(b"\0")[:-1])]
+        if hidden and shown[-len(hidden) :] == hidden:
+            set_command_line(shown[: -len(hidden)])
 
 
 def set_command_line(argv: Sequence[str]) -> None:

@@ -8,7 +8,7 @@ import syslog
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from quorate.base.process.title import set_process_name
+from quorate.base.process.title import hide_arguments, set_process_name
 
 
 def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoReturn:
@@ -19,6 +19,7 @@ def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoRetur
     os.environ["PATH"] = "/sbin:/bin:/usr/sbin:/usr/bin"
     os.environ["HOME"] = "/root"
     set_process_name(name)
+    hide_arguments(sys.argv[1:])
     syslog.openlog(os.environ.get("PVE_LOG_ID") or name, 0, syslog.LOG_DAEMON)
     try:
         status = main(sys.argv[1:])

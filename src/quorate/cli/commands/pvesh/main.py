@@ -184,7 +184,7 @@ class Shell:
 
             is_remote = not output.get("noproxy") and is_online(self._settings, node)
         if is_remote and not output.get("noproxy"):
-            return self._remote(node, [command, path, *words])
+            return self._remote(node, [command, path, *words], given)
         if is_remote:
             raise CommandFailed(f"500 proxy loop detected: this is '{self._node}', not '{node}'")
         context = Context(settings=self._settings, user=ROOT, node=self._node)
@@ -235,10 +235,11 @@ class Shell:
             sys.stdout.write(render(data, operation.returns, form, style))
         return status
 
-    def _remote(self, node: str, words: Sequence[str]) -> int:
+    def _remote(self, node: str, words: Sequence[str], given: Mapping[str, object]) -> int:
         from quorate.cfs.client import CfsError
         from quorate.cluster.remote import Remote
         from quorate.node.host import Host
+        from quorate.revisions.masking import is_secret_name, mask_value
 
         host = Host(settings=self._settings, node=self._node)
         try:
@@ -251,7 +252,13 @@ class Shell:
         # -n: do not consume standard input, which a calling script may be reading in a loop.
         argv = Remote(host, node, member.ip).argv("-n", "--", remote)
         try:
-            done = host.run(argv, timeout=REMOTE_SECONDS, check=False, interactive=True)
+            with os.fdopen(os.memfd_create("pvesh"), "wb", 0) as script:
+                if any(map(is_secret_name, given)) or mask_value(remote) != remote:
+                    # As input, since the list of processes shows SSH's arguments
+                    script.write(os.fsencode(f"exec {remote} < /dev/null\n"))
+                    ssh = shlex.join(Remote(host, node, member.ip).argv("--", "sh"))
+                    argv = ["sh", "-c", f"exec {ssh} < /proc/{os.getpid()}/fd/{script.fileno()}"]
+                done = host.run(argv, timeout=REMOTE_SECONDS, check=False, interactive=True)
         except CommandError as err:  # omit the command, which may contain a password
             raise CommandFailed(f"500 no result from node '{node}': {err.reason}", NO_RESULT) from err
         if done.stderr:  # SSH's own stderr goes directly to the terminal
