@@ -16,6 +16,7 @@ from quorate.base.errors import QuorateError
 from quorate.config.lines import Grammar, Line
 from quorate.config.notification_keys import KINDS, MATCHER, NAME
 from quorate.config.notification_syntax import parse_field_rule, parse_pair
+from quorate.config.secret_scope import ENTER_AGAIN
 from quorate.config.sections import Section, SectionFile
 from quorate.schema import Array, Boolean, Parameter
 from quorate.schema.formats import split_list
@@ -150,6 +151,7 @@ class NotificationConfig:
             if name in self._private:
                 self._private.remove(name)
             self._private.add(kind, name, {})
+        _refuse_forwarding_secrets(before, changes)
         if changes.get("secret"):
             changes["secret"] = _keep_secrets(changes["secret"], before.secrets.get("secret", []))
         for key, value in changes.items():
@@ -249,6 +251,20 @@ def _set(section: Section, key: str, value: object) -> None:
     position = next((index for index, line in enumerate(lines) if line.key == key), len(lines))
     lines[:] = [line for line in lines if line.key != key]
     lines[position:position] = [Line.parse(f"\t{key} {text}", 0, _GRAMMAR) for text in texts]
+
+
+def _refuse_forwarding_secrets(before: Entry, changes: Mapping[str, Any]) -> None:
+    """Require the secrets again with a new destination. On a shared service, a URL's path is part of that."""
+    given = dict(map(parse_pair, changes.get("secret") or ()))
+    url = str(before.values.get("url", ""))
+    is_moved = any(
+        changes.get(key, old) != old for key in ("server", "url") if (old := before.values.get(key))
+    )
+    is_moved |= any(value is not None and f"secrets.{name}" in url for name, value in given.items())
+    is_exposed = changes.get("mode") == "insecure" != before.values.get("mode")
+    for key in before.secrets if is_moved or is_exposed else ():
+        if key not in changes or (key == "secret" and None in given.values()):
+            raise NotificationConfigError(ENTER_AGAIN, key)
 
 
 def _keep_secrets(given: list[str], stored: list[str]) -> list[str]:

@@ -195,3 +195,37 @@ def test_field_values_list_only_the_jobs_that_the_caller_may_see(api, settings):
     assert {"name": "job-id"} in api("GET", f"{ROOT}/matcher-fields")
     assert {"name": "matchers"} in api("GET", ROOT)
     assert {"name": "smtp"} in api("GET", f"{ROOT}/endpoints")
+
+
+HOOK = {"url": "https://x.org/{{ secrets.path }}", "method": "post"}
+PAIRS = ["name=path,value=MQ==", "name=token,value=Mg=="]
+RELAY = {"server": "x.org", "username": "u", "mailto": ["a@x.org"], "from-address": "b@x.org"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "values", "secret", "change"),
+    [
+        ("smtp", RELAY, {"password": "p"}, {"server": "y.org"}),
+        ("smtp", RELAY, {"password": "p"}, {"mode": "insecure"}),
+        ("gotify", {"server": "https://x.org"}, {"token": "t"}, {"server": "https://y.org"}),
+        ("webhook", HOOK, {"secret": PAIRS}, {"url": "https://x.org/other"}),
+        ("webhook", HOOK, {"secret": PAIRS}, {"url": "https://y.org", "secret": ["name=token"]}),
+        ("webhook", HOOK, {"secret": PAIRS}, {"secret": ["name=path,value=Mw==", "name=token"]}),
+    ],
+)
+def test_a_new_destination_needs_the_secret_again(api, settings, kind, values, secret, change):
+    path = f"{ROOT}/endpoints/{kind}"
+    api("POST", path, name="one", **values, **secret)
+    api("PUT", f"{path}/one", **values)
+    before = files(settings)
+    assert "enter it again" in refusal(api, "PUT", f"{path}/one", **change)
+    assert files(settings) == before
+    api("PUT", f"{path}/one", **(change | secret))
+
+
+def test_auditor_does_not_see_the_token_in_a_webhooks_request(api, settings):
+    path, request = f"{ROOT}/endpoints/webhook", {"header": ["name=A,value=aGlkZGVu"], "body": "aGlkZGVu"}
+    api("POST", path, name="hook", url="https://x.org/T0KEN", method="post", **request)
+    (settings.mountpoint / "user.cfg").write_text("user:eve@pve:1:0::::::\nacl:1:/:eve@pve:PVEAuditor:\n")
+    shown = json.dumps([api("GET", each, user="eve@pve") for each in (path, f"{path}/hook")])
+    assert ("post" in shown, "T0KEN" in shown, "aGlkZGVu" in shown) == (True, False, False)

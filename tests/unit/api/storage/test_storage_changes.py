@@ -233,6 +233,12 @@ def test_the_password_of_a_share(api, settings):
     assert not file.exists()
 
 
+def test_a_share_on_another_server_needs_the_password_again(api):
+    api("POST", "/storage", storage="share", type="cifs", server="nas", share="x", disable="1", password="a")
+    refused = refusal(api, "POST", "/nodes/n1/storage/share/relocate", server="other")
+    assert "enter it again" in refused.errors["password"]
+
+
 def test_unknown_node_in_nodes_is_stored_with_a_warning(api, settings, capsys):
     members = {"nodelist": {name: {"id": id_, "online": 1} for id_, name in enumerate(("n1", "n2"), 1)}}
     (settings.mountpoint / ".members").write_text(json.dumps(members))

@@ -39,6 +39,7 @@ from quorate.schema import (
 from quorate.tasks.caller_warnings import warn_caller
 
 _ROOT: Final = "/cluster/notifications"
+_HIDDEN_URL: Final = "https://hidden.invalid"
 _ACL_PATH: Final = "/mapping/notifications"
 _USE: Final = Check(_ACL_PATH, ("Mapping.Modify", "Mapping.Audit", "Mapping.Use"))
 _READ: Final = Check(_ACL_PATH, ("Mapping.Modify", "Mapping.Audit"))
@@ -50,13 +51,13 @@ _MODIFY_ENDPOINT: Final = And(
 
 
 def _list(kind: str, ctx: Context) -> list[dict[str, object]]:
-    return [_describe(entry) for entry in _entries(ctx, [kind])]
+    return [_describe(_visible(ctx, entry)) for entry in _entries(ctx, [kind])]
 
 
 def _read(kind: str, ctx: Context, name: str) -> dict[str, object]:
     digest = read_digest(ctx.settings)  # first: if the file changes in between, the next update is refused
     with _api_errors():
-        return {**_describe(read_config(ctx.settings).get([kind], name)), "digest": digest}
+        return {**_describe(_visible(ctx, read_config(ctx.settings).get([kind], name))), "digest": digest}
 
 
 def _create(kind: str, ctx: Context, name: str, **values: object) -> None:
@@ -139,6 +140,14 @@ def _field_values(ctx: Context) -> list[dict[str, object]]:
 def _entries(ctx: Context, kinds: Collection[str]) -> list[Entry]:
     entries = read_config(ctx.settings).entries()
     return [entries[name] for name in sorted(entries) if entries[name].kind in kinds]
+
+
+def _visible(ctx: Context, entry: Entry) -> Entry:
+    """Hide a webhook's request from those who may only read: chat services put their token into the URL."""
+    if "url" not in entry.values or Caller.of(ctx).may(_ACL_PATH, "Mapping.Modify"):
+        return entry
+    values = {key: value for key, value in entry.values.items() if key not in ("header", "body")}
+    return replace(entry, values=values | {"url": _HIDDEN_URL}, problems=())
 
 
 def _describe(entry: Entry) -> dict[str, object]:

@@ -16,8 +16,9 @@ from quorate.api.operations.storage_changes import (
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.log import record
 from quorate.config.lines import encode
+from quorate.config.secret_scope import ENTER_AGAIN, server_of
 from quorate.config.storage import FILE, Storage, parse_storages
-from quorate.config.storage_changes import OPTIONS
+from quorate.config.storage_changes import OPTIONS, StorageChangeError
 from quorate.firewall.temporary import allow_servers
 from quorate.guests.core.running_reports import reporting_nodes
 from quorate.guests.lxc.run import reports
@@ -44,6 +45,9 @@ def _relocate(ctx: Context, node: str, storage: str, *, force: bool = False, **o
             secrets = take_secrets(old.kind, options)
             text = relocation.relocated_config(before, storage, options)
             new, replaced = parse_storages(text)[storage], Marker(storage, old, host).recorded()
+            is_moved = server_of(str(new.options["server"])) != server_of(str(old.options.get("server")))
+            if is_moved and "password" not in secrets and cfs.exists(shares.credentials_file(storage)):
+                raise StorageChangeError(ENTER_AGAIN, "password")
             _require_stopped(host, storage, old, force=force)
             allow_servers(host, new.options)
             identity = relocation.prepare(host, storage, old, new, secrets.get("password"), force=force)
