@@ -31,12 +31,13 @@ describe("removing a node", () => {
 
   it("tells what a clean-up removes, and keeps the files of guests", () => {
     const { removed, kept } = removalView("n3", facts, true);
-    expect(removed.join()).toMatch(/nodes\/n3\..*SSH key/);
+    expect(removed.join()).toMatch(/nodes\/n3\..*known-hosts/);
     expect(kept).toHaveLength(1);
     const withGuest = removalView("n3", { ...facts, resources: [guest(100, "n3")] }, true);
     expect(withGuest.removed.join()).toContain("SSH key");
     expect(withGuest.kept[0]).toContain("nodes/n3 with the configurations of its guests");
     expect(removalView("n3", facts).kept).toHaveLength(3);
+    expect(removalView("n3", facts).removed.join()).toContain("SSH key");
   });
 
   it("without quorum needs lower expected votes first, and names the command", () => {

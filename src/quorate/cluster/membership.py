@@ -27,6 +27,7 @@ from quorate.cluster.newer_conf import removed_text
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.quorum_device import qdevice_update
 from quorate.cluster.remote import Remote
+from quorate.cluster.removal.lockout import locking_out
 from quorate.cluster.votes import Plan, Votes, count, plan_addition, plan_removal
 from quorate.config.availability.timing_budget import planned_stall, warning_for
 from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
@@ -115,8 +116,8 @@ def add(host: Host, new: NewNode) -> Admission:
         return Admission(authkey, host.cfs.read(conffile.CONF), findings.warnings(found))
 
 
-def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None:
-    """Remove a node from the configuration (pvecm 4.1).
+def remove(host: Host, name_or_address: str, *, take_back: bool = False, keep_secrets: bool = False) -> None:
+    """Remove a node from the configuration (pvecm 4.1), and lock it out; see `removal.lockout`.
 
     A node whose join failed requests ``take_back``: if it is offline and all other configured nodes are
     online, expected votes are lowered first. Otherwise a one-node cluster would stay without quorum after a
@@ -124,7 +125,7 @@ def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None
     rollback and is then regained.
     """
     if not take_back:
-        _remove_member(host, name_or_address)
+        _remove_member(host, name_or_address, keep_secrets=keep_secrets)
         return
     try:
         _remove(host, name_or_address, take_back=True)
@@ -134,7 +135,7 @@ def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None
         _remove(host, name_or_address, take_back=True)
 
 
-def _remove_member(host: Host, name_or_address: str) -> None:
+def _remove_member(host: Host, name_or_address: str, *, keep_secrets: bool) -> None:
     """Remove a node without resetting one, or leaving managed guests behind."""
     conffile.require_no_update(host)
     name = find_node(conffile.read(host), name_or_address) if host.cfs.quorate() else None
@@ -153,7 +154,8 @@ def _remove_member(host: Host, name_or_address: str) -> None:
     if vmids := sorted(vmid for vmid, guest in host.cfs.guests().items() if guest.node == name):
         host.out.warning(stranded_text(name, vmids))
     with ha_nodes.removing(host, name, (member and member.ip) or name) if online else nullcontext():
-        _remove(host, name, take_back=False)
+        with locking_out(host, name, keep_secrets=keep_secrets):
+            _remove(host, name, take_back=False)
         try:
             ha_nodes.forget_node(host, name)
         except CfsError as e:

@@ -16,7 +16,8 @@ _MACHINE_STATE: Final = r"""
     | nodes/[^/]+/(?:lrm_status|ha_leaving|ha_timer_pauses|last_reset|fence_proofs)
     | nodes/[^/]+/(?:restore-test|drain)\.json
     | priv/(?:authkey\.key|tfa-attempts\.json|upgrade(?:-plan)?\.json|pve-root-ca\.srl|realm/.*\.ambiguous)
-    | priv/external-logins\.json
+    | priv/realm/.*\.owners
+    | priv/(?:external-logins|secret-renewal)\.json
     | authkey\.pub(?:\.old)? | health-notified\.json | deleted-users\.json | corosync\.conf\.new
 """
 _TEMPORARY: Final = r".*\.tmp\.[0-9]+(?:-[0-9]+)? | (?:.*/)?(?:sed[A-Za-z0-9]{6}|\.[^/]+\.sw[a-px]x?|4913)"

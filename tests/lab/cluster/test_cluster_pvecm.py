@@ -420,9 +420,9 @@ def test_a_node_that_is_off_is_removed(lab: Lab) -> None:
     n1, n2, n3 = lab.nodes
     n3.power_cut()
     wait_members(n1, "n1", "n2")
-    status, output, errors = pvecm(n1, "delnode", "n3")
+    status, output, errors = pvecm(n1, "delnode", "n3", "--keep-secrets")
     assert status == 0
-    assert output in ("Killing node 3\n", "")
+    assert output.removeprefix("Killing node 3\n").startswith("Wipe the disk of 'n3'")
     assert errors in ("", "Could not kill node (error = CS_ERR_NOT_EXIST)\n")
     for node in (n1, n2):
         wait_for(lambda node=node: set(configured(node)) == {"n1", "n2"}, timeout=20, what="the removal")  # type: ignore[misc]
@@ -430,7 +430,7 @@ def test_a_node_that_is_off_is_removed(lab: Lab) -> None:
     wait_for(lambda: text in pvecm(n2, "status")[1], timeout=20, what="corosync to expect two votes")
     # what an administrator cleans up by hand, as the manual says
     assert n1.run(["ls", "/etc/pve/nodes"]).stdout.split() == ["n1", "n2", "n3"]
-    assert "root@n3" in n1.read_file("/etc/pve/priv/authorized_keys")
+    assert "root@n3" not in n1.read_file("/etc/pve/priv/authorized_keys")
 
 
 def test_the_last_node_without_quorum_is_told_to_expect_one_vote_and_removes_the_other(lab: Lab) -> None:

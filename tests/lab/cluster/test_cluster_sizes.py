@@ -129,7 +129,7 @@ def test_a_removed_node_does_not_come_back(lab: Lab, allow_warnings: Callable[[s
     allow_warnings(COROSYNC_CONF_CHANGE)
     n1, *_, n5 = lab.nodes
     staying = [node.name for node in lab.nodes[:-1]]
-    n1.run(["pvecm", "delnode", "n5", "--cleanup", "--renew-secrets"], timeout=CHANGE_SECONDS)
+    n1.run(["pvecm", "delnode", "n5", "--cleanup"], timeout=CHANGE_SECONDS)
     wait_members(n1, *staying)
     for node in lab.nodes[:-1]:
         assert node.read_file(AUTHKEY) == n1.read_file(AUTHKEY)

@@ -106,7 +106,7 @@ def test_a_stale_host_key(cluster: Lab) -> None:
 def test_a_removed_node_that_runs(cluster: Lab) -> None:
     """From here on n3 does not come back."""
     n1, _, n3 = cluster.nodes
-    n1.run(["pvecm", "delnode", "n3"])
+    n1.run(["pvecm", "delnode", "n3", "--keep-secrets"])
     assert (
         "answers at 10.77.0.3" in wait_for_troubles(n1, "REMOVED_NODE_RUNS")["REMOVED_NODE_RUNS"]["evidence"]
     )

@@ -189,7 +189,7 @@ def test_a_name_or_address_that_is_taken_stays_with_its_owner(
     assert "Cluster join aborted!" in output
     assert_as_before(n2, before)
     assert n1.read_file("/etc/pve/corosync.conf") == with_entry
-    n1.run(["pvecm", "delnode", entry[0]])
+    n1.run(["pvecm", "delnode", entry[0], "--keep-secrets"])
     wait_reloaded(n1)
     n1.run(["rm", "-r", f"/etc/pve/nodes/{entry[0]}"])
 

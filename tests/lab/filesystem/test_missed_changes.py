@@ -82,12 +82,12 @@ def test_a_node_that_was_removed_while_it_was_off_leaves_the_others_alone(
 ) -> None:
     n1, n2, n3, n4 = lab.nodes
     n3.power_off()
-    n1.run(["pvecm", "delnode", "n3"])
+    n1.run(["pvecm", "delnode", "n3"], timeout=300)
     wait_quorate([n1, n2, n4])
     before = memberships(n1)
     n3.power_on()
-    assert n3.run(["systemctl", "is-active", "corosync"], check=False).stdout != "active\n"
-    assert "was removed from the cluster" in n3.journal("corosync", "-b")
+    wait_for(lambda: n3.is_active("corosync"), timeout=120, what="Corosync of n3, which no member answers")
+    assert not is_writable(n3)
     assert memberships(n1) == before
 
 

@@ -143,23 +143,17 @@ def test_a_change_of_an_address_that_stopped_goes_on_or_back(visitor: Visitor) -
 
 
 def test_a_node_is_removed_with_all_that_refers_to_it(visitor: Visitor) -> None:
-    """Where only the clean-up fails, the second attempt does not remove the node once more."""
-    answer_changes(visitor, "/cluster/config/nodes/n3", None)
     visitor.page.get_by_role("button", name="Actions: n3").click()
     visitor.page.get_by_role("menuitem", name="Remove node").click()
     dialog = visitor.page.get_by_role("dialog", name="Remove node n3")
     dialog.get_by_label("Also remove what refers to it").check()
-    dialog.get_by_label("Give the other nodes new keys").check()
+    expect(dialog.get_by_label("Renew the cluster's keys")).to_be_checked()
     expect(dialog.get_by_text("The directory /etc/pve/nodes/n3.")).to_be_visible()
     dialog.get_by_label("Type the node's name, n3, to confirm").fill("n3")
     looks_good(visitor, "remove-all")
-    assert sent(visitor, dialog, "Remove")[:2] == ("DELETE", "/cluster/config/nodes/n3")
-    expect(dialog.get_by_role("alert").filter(has_text="not in this test")).to_be_visible()
-    assert sent(visitor, dialog, "Remove") == (
-        "POST",
-        "/cluster/config/nodes/n3/cleanup",
-        {"renew-secrets": ["1"]},
-    )
+    assert sent(visitor, dialog, "Remove") == ("DELETE", "/cluster/config/nodes/n3", {"cleanup": ["1"]})
+    dialog.get_by_label("Renew the cluster's keys").uncheck()
+    assert sent(visitor, dialog, "Remove")[2] == {"cleanup": ["1"], "keep-secrets": ["1"]}
 
 
 def test_the_cluster_and_a_node_get_other_names(visitor: Visitor) -> None:

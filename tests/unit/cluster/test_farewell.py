@@ -1,23 +1,19 @@
-"""What a removed node leaves behind: found, taken out where nothing is lost, and shut out by new secrets."""
+"""What a removed node leaves behind: found, and taken out where nothing is lost."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from quorate.api.operations.cluster import node_cleanup as operations
 from quorate.base.errors import ClusterError
-from quorate.base.process.commands import Result
 from quorate.cli.commands.pvecm import delnode as pvecm_delnode
 from quorate.cli.commands.pvecm.delnode import plan_text
 from quorate.cluster import membership
-from quorate.cluster.keys import certificates as certs
-from quorate.cluster.removal import node_cleanup, node_references
+from quorate.cluster.removal import node_cleanup, node_references, secret_renewal
 from quorate.cluster.removal.node_references import Trace
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
@@ -152,7 +148,7 @@ def test_the_clean_up_is_a_task(
     node: Node, api: Api, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     renewed: list[object] = []
-    monkeypatch.setattr(node_cleanup, "renew_secrets", renewed.append)
+    monkeypatch.setattr(secret_renewal, "renew_secrets", renewed.append)
 
     def start_worker(
         kind: str, name: str, _user: str, work: Callable[[object], None], _settings: object
@@ -171,8 +167,8 @@ def removed(node: Node, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """What `pvecm delnode` removes, and whether it renews the secrets."""
     done: list[str] = []
     monkeypatch.setattr(pvecm_delnode, "Host", lambda settings: node.host)
-    monkeypatch.setattr(membership, "remove", lambda host, name: done.append(name))
-    monkeypatch.setattr(node_cleanup, "renew_secrets", lambda host: done.append("secrets"))
+    monkeypatch.setattr(membership, "remove", lambda host, name, **_: done.append(name))
+    monkeypatch.setattr(secret_renewal, "renew_secrets", lambda host: done.append("secrets"))
     monkeypatch.setattr(node_cleanup, "clean_up", lambda host, name: done.append(f"traces of {name}") or [])
     return done
 
@@ -201,59 +197,3 @@ def test_new_secrets_are_not_for_who_still_has_a_key(node: Node, removed: list[s
     assert removed == ["secrets"]
     keys = node.settings.mountpoint / "priv/authorized_keys"
     assert keys.read_text() == CLEAN["priv/authorized_keys"]
-
-
-def online(node: Node, *names: str) -> None:
-    listed = {name: {"id": 1, "online": int(name in names), "ip": "10.0.0.1"} for name in ("n1", "n2")}
-    members = {"nodename": "n2", "version": 1, "cluster": {"name": "lab", "quorate": 1}, "nodelist": listed}
-    (node.settings.mountpoint / ".members").write_text(json.dumps(members))
-
-
-def test_new_secrets_reach_all_nodes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    small = certs.new_key
-    monkeypatch.setattr(certs, "new_key", lambda bits: small(2048))
-    node.settings.corosync_dir.mkdir(parents=True)
-    node.settings.corosync_authkey.write_bytes(b"old")
-    mount = node.settings.mountpoint
-    certs.ensure_ca(node.host)
-    certs.ensure_auth_key(node.host)
-    certs.ensure_www_key(node.host)
-    names = (certs.CA_CERTIFICATE, certs.CA_KEY, certs.WWW_KEY, certs.AUTH_KEY, certs.AUTH_PUBLIC_KEY)
-    before = {name: (mount / name).read_bytes() for name in names}
-    online(node, "n1", "n2")
-    node_cleanup.renew_secrets(node.host)
-    assert [name for name in names if (mount / name).read_bytes() == before[name]] == []
-    assert not (mount / node_cleanup.SHARED_KEY).exists()
-    install = [line for line in node.commands.called if "install -m 0400" in line]
-    assert [line.split()[0] for line in install] == ["sh", "/usr/bin/ssh"]
-    assert node.commands.called.index("corosync-cfgtool -R") > node.commands.called.index(install[-1])
-
-
-@pytest.mark.parametrize("step", ["/usr/bin/ssh", "corosync-cfgtool -R"])
-def test_an_interrupted_renewal_leaves_corosyncs_key(node: Node, step: str) -> None:
-    """A node that has another one than the others does not get in any more once its Corosync restarts."""
-    node.settings.corosync_dir.mkdir(parents=True)
-    node.settings.corosync_authkey.write_bytes(b"old")
-    online(node, "n1", "n2")
-    shared = node.settings.mountpoint / node_cleanup.SHARED_KEY
-    keys: dict[str, bytes] = {}
-    stops = [step]
-
-    def run(argv: Sequence[str], **options: Any) -> Result:
-        if stops and " ".join(argv).startswith(stops[0]):
-            stops.clear()
-            raise KeyboardInterrupt
-        if "install -m 0400" in argv[-1]:
-            keys[argv[0]] = shared.read_bytes()
-        return Result(0)
-
-    with pytest.raises(KeyboardInterrupt):
-        node_cleanup.renew_secrets(replace(node.host, run=run))
-    assert keys == {"sh": b"old", "/usr/bin/ssh": b"old"}
-    assert not shared.exists()
-
-
-def test_secrets_stay_while_a_member_is_off(node: Node) -> None:
-    online(node, "n2")
-    with pytest.raises(ClusterError, match="n1 would not get the new ones"):
-        node_cleanup.renew_secrets(node.host)

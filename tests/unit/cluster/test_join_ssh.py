@@ -38,6 +38,8 @@ class Member:
         if command.startswith("pvecm addnode"):
             self.entered = True
             raise CommandError(argv, "got timeout (60 s)")
+        if command == "pvecm delnode n2 --takeback":
+            raise CommandError(argv, "exit code 255", "Unknown option: takeback")  # as an older member
         assert command == "pvecm delnode n2"
         self.deleted += 1
         if not self.entered:

@@ -1,13 +1,12 @@
 /* Remove node: what goes, what stays, what stands against it; the name is typed to confirm. */
 
 import { Alert, List, ListItem } from "@patternfly/react-core";
-import { useRef, useState, type ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import { refresh, type Live } from "../api/live";
 import type { ConfigNode } from "../api/model";
-import { useTasks } from "../app/tasksContext";
 import { removalView } from "../logic/removal";
 import { CheckField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
@@ -20,11 +19,10 @@ interface Props {
 }
 
 export function RemoveNodeDialog({ node, live, config, onClose }: Props): ReactElement {
-  const tasks = useTasks();
   const [typed, setTyped] = useState("");
   const [cleans, setCleans] = useState(false);
-  const [renews, setRenews] = useState(false);
-  const isRemoved = useRef(false); // where only the clean-up has failed, only that is repeated
+  const [renews, setRenews] = useState(true);
+  const secrets = usePolled("/cluster/config/nodes/{node}/traces", { node }).data?.secrets ?? [];
   // Nobody tells when votes or the QDevice change
   const quorum = usePolled("/cluster/quorum", {}, 5, ["status"], 5);
   const view = removalView(node, { ...live, config, quorum: quorum.data }, cleans);
@@ -37,12 +35,9 @@ export function RemoveNodeDialog({ node, live, config, onClose }: Props): ReactE
       size="medium"
       canSubmit={isKnown && view.obstacles.length === 0 && typed === node}
       onSubmit={async () => {
-        if (!isRemoved.current) await change("DELETE", "/cluster/config/nodes/{node}", { node });
-        isRemoved.current = true;
+        // One request, since it ends this session too
+        await change("DELETE", "/cluster/config/nodes/{node}", { node, ...(cleans && { cleanup: true }), ...(!renews && { "keep-secrets": true }) });
         refresh();
-        if (cleans) {
-          tasks.open(await change("POST", "/cluster/config/nodes/{node}/cleanup", { node, "renew-secrets": renews }));
-        }
         return undefined;
       }}
       onClose={onClose}
@@ -88,13 +83,25 @@ export function RemoveNodeDialog({ node, live, config, onClose }: Props): ReactE
             </div>
           )}
           <CheckField label="Also remove what refers to it" value={cleans} onChange={setCleans} />
-          {cleans && (
-            <CheckField
-              label="Give the other nodes new keys, so that it can't come back"
-              value={renews}
-              onChange={setRenews}
-              hint="All of them must be online. Everybody has to log in again."
-            />
+          <CheckField
+            label="Renew the cluster's keys, which its disk has"
+            value={renews}
+            onChange={setRenews}
+            hint={
+              renews
+                ? "Everybody has to log in again. The nodes get a new CA and new certificates as soon as all are online."
+                : `Whoever gets the disk of ${node} can log in as root.`
+            }
+          />
+          {secrets.length > 0 && (
+            <div>
+              <p>Wipe its disk, or replace what the cluster cannot renew:</p>
+              <List>
+                {secrets.map((text) => (
+                  <ListItem key={text}>{text}</ListItem>
+                ))}
+              </List>
+            </div>
           )}
           {/* Never disabled: without it nobody could scroll the dialog with the keyboard */}
           <TextField label={`Type the node's name, ${node}, to confirm`} value={typed} onChange={setTyped} />

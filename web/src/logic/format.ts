@@ -66,6 +66,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   clusterjoin: "Join Cluster",
   clusternetwork: "Change the cluster's network or names",
   clustercleanup: "Clean up after node",
+  clustersecrets: "Renew the cluster's secrets",
   qdevice: "Change the quorum device",
   aptupdate: "Refresh package lists",
   download: "Download file",

@@ -29,7 +29,7 @@ export function removalView(node: string, facts: RemovalFacts, cleans = false): 
   const hasGuests = guestsOf(node, facts).length > 0;
   const traces = [
     ...(cleans && !hasGuests ? [`${directory}.`] : [`${directory} with the configurations of its guests.`]),
-    `The SSH key and the known-hosts entries of ${node}${cleans ? ", and its name in lists of nodes" : ""}.`,
+    `The known-hosts entries of ${node}, and its name in lists of nodes.`,
   ];
   const goes = cleans ? traces.slice(hasGuests ? 1 : 0) : [];
   const after = wordsWithout(node, facts);
@@ -37,7 +37,11 @@ export function removalView(node: string, facts: RemovalFacts, cleans = false): 
   return {
     obstacles: obstaclesOf(node, facts),
     warnings: warningsOf(node, facts, after),
-    removed: [`The entry of ${node} in corosync.conf, ${inWords(own ? votesOf(own) : 1)}; the other members go on without it.`, ...goes],
+    removed: [
+      `The entry of ${node} in corosync.conf, ${inWords(own ? votesOf(own) : 1)}; the other members go on without it.`,
+      `The SSH key of ${node}.`,
+      ...goes,
+    ],
     kept: [
       ...traces.filter((trace) => !goes.includes(trace)),
       `Everything on the disks of ${node} itself. It must not come back until it has been reinstalled.`,

@@ -118,11 +118,13 @@ def _is_unlisted(host: Host, hostname: str) -> bool:
         return False
 
 
-def _delete_node(host: Host, hostname: str) -> None:
+def _delete_node(host: Host, hostname: str, options: tuple[str, ...] = ("--takeback",)) -> None:
     try:
-        host.run(_ssh(hostname, "pvecm", "delnode", host.node), timeout=SSH_SECONDS)
+        host.run(_ssh(hostname, "pvecm", "delnode", host.node, *options), timeout=SSH_SECONDS)
     except CommandError as e:
-        if "is not a known host of the cluster" not in e.stderr:
+        if options and "Unknown option" in e.stderr:  # Proxmox VE, or a version before 0.6
+            _delete_node(host, hostname, ())
+        elif "is not a known host of the cluster" not in e.stderr:
             raise
 
 

@@ -86,6 +86,11 @@ def revoke(host: Host, token_id: str, *, user: str = "") -> None:
     record(host.settings, f"revoked join token '{token_id}'", user=user or "root@pam")
 
 
+def revoke_all(host: Host) -> None:
+    with _changing(host) as entries:
+        entries.clear()
+
+
 def redeem(host: Host, token_id: str, secret: str, node: str) -> None:
     """Use the token up for ``node``. Raises TokenRefusedError, and CfsError without quorum."""
     with _changing(host) as entries:

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPri
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.base.errors import ClusterError
-from quorate.cfs.client import Cfs, file_lock_id
+from quorate.cfs.client import Cfs, HeldLock, file_lock_id
 from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
 
@@ -73,12 +73,23 @@ def ensure_ca(host: Host) -> bool:
     with cfs.lock(CA_LOCK) as held:
         if _has_ca(cfs):
             return True  # another node created the CA first; our certificate must be signed by it
-        certificate = new_ca(key_pem, _now(host))
-        held.remaining()
-        cfs.remove(CA_CERTIFICATE)  # never leave a mismatched certificate and key
-        cfs.write(CA_KEY, key_pem, mode=0o600)
-        cfs.write(CA_CERTIFICATE, certificate)
+        _write_ca(host, key_pem, held)
     return True
+
+
+def replace_ca(host: Host) -> None:
+    """Create a CA with a new key. The nodes' certificates are then due for renewal."""
+    key_pem = new_key(CA_KEY_BITS)
+    with host.cfs.lock(CA_LOCK) as held:
+        _write_ca(host, key_pem, held)
+
+
+def _write_ca(host: Host, key_pem: bytes, held: HeldLock) -> None:
+    certificate = new_ca(key_pem, _now(host))
+    held.remaining()
+    host.cfs.remove(CA_CERTIFICATE)  # never leave a mismatched certificate and key
+    host.cfs.write(CA_KEY, key_pem, mode=0o600)
+    host.cfs.write(CA_CERTIFICATE, certificate)
 
 
 def _has_ca(cfs: Cfs) -> bool:

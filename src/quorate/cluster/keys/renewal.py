@@ -99,6 +99,23 @@ def look(host: Host) -> Verdict:
     return judge(host.cfs.read(certs.node_certificate(host.node)), host.cfs.read(certs.CA_CERTIFICATE), now)
 
 
+def has_own_ca(host: Host) -> bool:
+    """Return False if the administrator has installed the CA."""
+    return _is_own(host, certs.CA_CERTIFICATE, NameOID.ORGANIZATION_NAME, certs.CA_ORGANIZATION)
+
+
+def has_own_certificate(host: Host, node: str) -> bool:
+    """Return False if the administrator has installed the node's ``pve-ssl.pem``."""
+    return _is_own(host, certs.node_certificate(node), NameOID.ORGANIZATIONAL_UNIT_NAME, certs.NODE_UNIT)
+
+
+def _is_own(host: Host, path: str, kind: x509.ObjectIdentifier, name: str) -> bool:
+    try:
+        return name in _names(_load(host.cfs.read(path), path), kind)
+    except (FileNotFoundError, ClusterError):
+        return True  # replacing it loses nothing
+
+
 def _renew_ca(host: Host, now: datetime.datetime) -> None:
     """Renew the CA with the same subject and key, so that issued certificates validate against either."""
     with host.cfs.lock(certs.CA_LOCK) as held:

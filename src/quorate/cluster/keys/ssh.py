@@ -29,6 +29,8 @@ KNOWN_HOSTS: Final = "priv/known_hosts"
 AUTHORIZED_KEYS_LOCK: Final = file_lock_id(AUTHORIZED_KEYS)
 KNOWN_HOSTS_LOCK: Final = file_lock_id(KNOWN_HOSTS)
 """Every node adds to both files; without the locks, concurrent joins would lose keys."""
+ROOT_KEY: Final = "ssh_root_key.pub"
+"""In each node's directory. It identifies the key to revoke, whatever comment that has."""
 KEY_BITS: Final = 4096
 KEYGEN_SECONDS: Final = 120.0
 CLIENT_CONFIG: Final = (
@@ -158,10 +160,17 @@ def merge_shared_keys(host: Host) -> None:
         merged = merge_authorized_keys([kept, more, own])
         held.remaining()
         host.cfs.write(AUTHORIZED_KEYS, merged.encode(errors="surrogateescape"), mode=0o600)
+    if host.cfs.exists(f"nodes/{host.node}") and key_of(own) != published_root_key(host, host.node):
+        host.cfs.write(f"nodes/{host.node}/{ROOT_KEY}", own.encode(errors="surrogateescape"))
     if former := len(_lines(shared)) - len(_lines(kept)):
         host.out.line(f"removed root's former SSH keys of '{host.node}': {former}")
     if (directory / "authorized_keys").is_symlink():
         original.unlink(missing_ok=True)
+
+
+def published_root_key(host: Host, node: str) -> str | None:
+    """Return root's public key of a node; None if that node has not published it."""
+    return key_of(_text(host.cfs.root / f"nodes/{node}/{ROOT_KEY}"))
 
 
 def write_node_host_key(host: Host, node: str) -> None:
@@ -268,7 +277,7 @@ def merge_authorized_keys(texts: Iterable[str]) -> str:
     merged: list[str] = []
     for number, text in enumerate(texts):
         for line in _lines(text):
-            key = _key_of(line)
+            key = key_of(line)
             if key in seen or (key is None and number and line in merged):
                 continue
             if key is not None:
@@ -284,14 +293,14 @@ def without_former_keys(shared: str, node: str, own: str, present: Iterable[str]
     (``present``) are kept. Nothing is removed if the list already contains ``own``.
     """
     lines = _lines(shared)
-    if _key_of(own) is None or _key_of(own) in map(_key_of, lines):
+    if key_of(own) is None or key_of(own) in map(key_of, lines):
         return shared
-    has = {_key_of(text) for text in present}
+    has = {key_of(text) for text in present}
     former = re.compile(rf"{_RSA}\s+\S+\s+root@{re.escape(node)}(?:\.\S+)?\s*")
-    return "".join(f"{line}\n" for line in lines if not former.fullmatch(line) or _key_of(line) in has)
+    return "".join(f"{line}\n" for line in lines if not former.fullmatch(line) or key_of(line) in has)
 
 
-def _key_of(line: str) -> str | None:
+def key_of(line: str) -> str | None:
     """Extract the key from an authorized_keys line or a public key file."""
     match = None if line.startswith("#") else _KEY.search(line)
     return match[1] if match else None

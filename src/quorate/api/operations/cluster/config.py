@@ -113,10 +113,21 @@ def _add_node(ctx: Context, **params: Any) -> dict[str, object]:
     }
 
 
-def _delete_node(ctx: Context, node: str, takeback: bool = False) -> None:
-    from quorate.cluster import membership
+def _delete_node(
+    ctx: Context, node: str, takeback: bool = False, keep_secrets: bool = False, cleanup: bool = False
+) -> None:
+    from quorate.cluster import conffile, membership
+    from quorate.cluster.removal import known_secrets, node_cleanup
+    from quorate.corosync.conf_edit import find_node
+    from quorate.tasks.caller_warnings import warn_caller
 
-    refusing(membership.remove, host_of(ctx), node, take_back=takeback)
+    host = host_of(ctx)
+    name = find_node(refusing(conffile.read, host), node) or node
+    refusing(membership.remove, host, node, take_back=takeback, keep_secrets=keep_secrets)
+    if cleanup:
+        refusing(node_cleanup.clean_up, host, name)
+    for text in () if takeback else known_secrets.known_secrets(host, name):
+        warn_caller(f"the disk of '{name}' has {text}")
 
 
 def _join_info(ctx: Context, node: str | None = None) -> object:
@@ -297,9 +308,25 @@ DELETE_NODE: Final = Operation(
     method="DELETE",
     path="/cluster/config/nodes/{node}",
     name="delnode",
-    description="Removes a node from the cluster configuration.",
+    description=(
+        "Removes a node from the cluster configuration. Its SSH key and all tickets are revoked at once. "
+        "Corosync's key, the CA and the nodes' certificates are renewed as soon as all members are online."
+    ),
     parameters={
         "node": NODE,
+        "keep-secrets": Boolean(
+            optional=True,
+            default=False,
+            description=(
+                "Revoke only the node's SSH key. Whoever gets its disk can then log in as root, so use this "
+                "only if that disk is wiped."
+            ),
+        ),
+        "cleanup": Boolean(
+            optional=True,
+            default=False,
+            description="Also remove what the node leaves in /etc/pve, unless something would be lost.",
+        ),
         "takeback": Boolean(
             optional=True,
             description=(

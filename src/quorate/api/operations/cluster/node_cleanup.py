@@ -9,12 +9,14 @@ from typing import Any, Final
 
 from quorate.api.operations.cluster.config import AUDIT, NODE, host_of
 from quorate.schema import ROOT_ONLY, Array, Boolean, Context, Integer, Object, Operation, String
+from quorate.schema.permissions import ROOT
 
 
 def _traces(ctx: Context, node: str) -> dict[str, object]:
     from quorate.cluster.removal import node_cleanup
 
-    return node_cleanup.plan(host_of(ctx), node)
+    plan = node_cleanup.plan(host_of(ctx), node)
+    return plan if ctx.user == ROOT else plan | {"secrets": []}  # they name other users' tokens
 
 
 def _clean_up(ctx: Context, node: str, renew_secrets: bool = False) -> str:
@@ -23,11 +25,12 @@ def _clean_up(ctx: Context, node: str, renew_secrets: bool = False) -> str:
     host = host_of(ctx)
 
     def work(_upid: Any) -> None:
-        from quorate.cluster.removal import node_cleanup
+        from quorate.cluster.removal import lockout, node_cleanup, secret_renewal
 
         node_cleanup.clean_up(host, node)
         if renew_secrets:
-            node_cleanup.renew_secrets(host)
+            lockout.lock_out(host, node)
+            secret_renewal.renew_secrets(host)
 
     return str(start_worker("clustercleanup", node, ctx.user, work, ctx.settings))
 
@@ -53,6 +56,10 @@ TRACES: Final = Operation(
             "needed": Integer(description="Votes needed for quorum without it.", optional=True),
             "warnings": Array(description="What removing it costs.", items=String(), optional=True),
             "refusal": String(description="Why it can't be removed now.", optional=True),
+            "secrets": Array(
+                description="Secrets on its disk that the cluster cannot renew, and what to do about them.",
+                items=String(),
+            ),
             "traces": Array(
                 description="Lines that refer to it.",
                 items=Object(
@@ -84,8 +91,8 @@ CLEAN_UP: Final = Operation(
             optional=True,
             default=False,
             description=(
-                "Also renew the keys of Corosync, logins and certificates, so that the node can't come back. "
-                "All nodes must be online, and everybody has to log in again."
+                "Renew the keys of Corosync, logins and certificates after a node that was removed "
+                "without that. Everybody has to log in again."
             ),
         ),
     },

@@ -224,9 +224,8 @@ COMMANDS: Final = (
         cluster_config.DELETE_NODE,
         "node",
         parameters={
-            "node": cluster_config.NODE,
+            **cluster_config.DELETE_NODE.parameters,
             "plan": Boolean(optional=True, description=node_cleanup.TRACES.description),
-            "cleanup": Boolean(optional=True, description=node_cleanup.CLEAN_UP.description),
             "renew-secrets": node_cleanup.CLEAN_UP.parameters["renew-secrets"],
         },
     ),
