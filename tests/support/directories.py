@@ -72,6 +72,7 @@ class Slapd:
         return {
             "server1": HOST,
             "port": self.port,
+            "capath": str(self.certificate),
             "base_dn": BASE,
             "user_attr": "uid",
             "bind_dn": READER,
@@ -94,12 +95,15 @@ def server_files(place, ldif, address=HOST, seen_as=None):
 
 
 @contextmanager
-def slapd(place, ldif):
+def slapd(place, ldif, *, has_tls=True):
     server_files(place, ldif)
+    if not has_tls:
+        lines = (place / "slapd.conf").read_text().splitlines(keepends=True)
+        (place / "slapd.conf").write_text("".join(line for line in lines if not line.startswith("TLS")))
     command = ["/usr/sbin/slapd", "-T", "add", "-q", "-f", "slapd.conf", "-l", "entries.ldif"]
     subprocess.run(command, cwd=place, check=True, timeout=120)
     server = Slapd(free_port(), free_port(), place / "tls.pem")
-    urls = f"ldap://{HOST}:{server.port} ldaps://{HOST}:{server.tls_port}"
+    urls = f"ldap://{HOST}:{server.port} ldap{'s' * has_tls}://{HOST}:{server.tls_port}"
     with _running(["/usr/sbin/slapd", "-d", "0", "-f", place / "slapd.conf", "-h", urls], server.tls_port):
         yield server
 

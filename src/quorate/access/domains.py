@@ -62,7 +62,9 @@ BUILTIN = {
 }
 
 OWN_OPTIONS_FILE: Final = "realm-options.json"
-OWN_OPTIONS: Final = ("allow-unverified-email", "renewal-limit")
+IMPLIED: Final = "implied"
+"""The options that no client has set, as ``KEY=VALUE,...``: see `quorate.access.ldap.transport`."""
+OWN_OPTIONS: Final = ("allow-unverified-email", "renewal-limit", IMPLIED)
 """Proxmox VE would erase them from domains.cfg."""
 RENEWAL_HOURS: Final = 12
 """The default of ``renewal-limit``: a working day."""

@@ -67,11 +67,8 @@ def sync(settings: Settings, name: str, given: Mapping[str, str], *, dry_run: bo
                 factors.remove(userid)
                 factor_store.forget_attempts(settings, userid)
             set_token_secrets(settings, dict.fromkeys(outcome.removed_tokens))
-        cfs, has_groups = Cfs(settings), options.scope != "users"
-        groups = outcome.ambiguous_groups if has_groups else None
-        record_names(cfs, name, "ambiguous", outcome.ambiguous_users, groups)
-        users = None if options.scope == "groups" else outcome.vanished_users
-        record_names(cfs, name, "vanished", users, outcome.vanished_groups if has_groups else None)
+        groups = None if options.scope == "users" else outcome.ambiguous_groups
+        record_names(Cfs(settings), name, outcome.ambiguous_users, groups)
     for text in outcome.warnings:
         warn(text)
     print("\n".join(outcome.changes) or "nothing has changed")

@@ -60,6 +60,12 @@ def _realm_sync(settings: Settings, _started: float) -> Planner:
     return RealmSyncPlanner(Host(settings=settings))
 
 
+def _departures(settings: Settings, _started: float) -> Planner:
+    from quorate.scheduler.departures import DeparturePlanner
+
+    return DeparturePlanner(settings)
+
+
 def _companions(settings: Settings, _started: float) -> Planner:
     from quorate.cfs.client import Cfs
     from quorate.scheduler.companions import CompanionPlanner
@@ -80,13 +86,22 @@ def _certificate(settings: Settings, _started: float) -> Planner:
     return CertificatePlanner(settings)
 
 
+def _secret_renewal(settings: Settings, _started: float) -> Planner:
+    from quorate.node.host import Host
+    from quorate.scheduler.secret_renewal import SecretRenewalPlanner
+
+    return SecretRenewalPlanner(Host(settings=settings))
+
+
 KINDS: Final[tuple[JobKind, ...]] = (
     JobKind("backup", ("jobs.cfg", COMPANIONS["jobs.cfg"]), _load_backups),
     JobKind("replication", ("replication.cfg",), _replication),
     JobKind("maintenance", ("storage.cfg", COMPANIONS["storage.cfg"]), _maintenance, b"restic"),
     JobKind("realm sync", ("jobs.cfg",), _realm_sync, b"realm-sync"),
+    JobKind("directory check", ("domains.cfg",), _departures, b"server1"),
     JobKind("restore test", ("local/restore-test.json",), _restore_test_cleanup),
     JobKind("pool usage", ("pool-limits.json",), _pool_usage),
     JobKind("certificate", ("local/config",), _certificate, b"acme"),
+    JobKind("secret renewal", ("priv/secret-renewal.json",), _secret_renewal),
     JobKind("shared settings", (*COMPANIONS, *COMPANIONS.values()), _companions, b"", may_need_conversion),
 )

@@ -41,8 +41,8 @@ def test_users_are_synced_and_log_in(tmp_path):
     }
     with private_mounts(), private_network(tmp_path / "sys"), active_directory(tmp_path / "ad", SETUP):
         with pytest.raises(ApiError, match="strongerAuthRequired"):
-            add_realm(world, "ad", **options)
-        add_realm(world, "ad", mode="ldaps", **options)
+            add_realm(world, "ad", mode="ldap", **options)
+        add_realm(world, "ad", mode="ldaps", verify=False, **options)
         users, groups = synced(world, remove="entry")
         assert [users[name].enable for name in ("ann", "ben", "Guest")] == [True, False, False]
         assert "DC1$" not in users

@@ -108,7 +108,7 @@ def test_mistyped_issuer_is_named_when_it_is_set(world, monkeypatch, issuer):
     said = []
     monkeypatch.setattr("quorate.api.operations.access.realms.warn_caller", said.append)
     change_realm(world, issuer_url="https://127.0.0.1/realms/a")
-    change_realm(world, issuer_url=issuer)
+    change_realm(world, issuer_url=issuer, client_key="new")
     assert ["'issuer-url' must" in text for text in said] == [True]
 
 
@@ -171,7 +171,7 @@ def test_provider_that_is_another_or_hangs_is_refused(world, provider, caplog, m
     with serving(Endless) as endless:
         other_name = provider["issuer-url"].replace("127.0.0.1", "localhost")
         for issuer, cause in [(other_name, "calls itself"), (endless.url, "within 1 s")]:
-            change_realm(world, issuer_url=issuer)
+            change_realm(world, issuer_url=issuer, client_key="new")
             with pytest.raises(ApiError, match="not available"):
                 response(world)
             assert cause in caplog.text

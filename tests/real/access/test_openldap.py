@@ -8,6 +8,7 @@ from quorate.access.ldap.options import LdapError
 from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.problems import Kind
 from quorate.node.host import Host
+from quorate.realmsync.departures import disable_departed_users
 from quorate.realmsync.task import sync
 from quorate.schema import ApiError
 from tests.real.access.support_realms import add_realm, change_realm, log_in, synced
@@ -96,26 +97,27 @@ def test_case_matters_unless_the_realm_says_otherwise(world):
 
 
 @pytest.mark.parametrize("mode", ["ldaps", "ldap+starttls"])
-def test_certificate_is_verified_on_request(world, server, tmp_path, mode):
+def test_certificate_is_verified_unless_that_is_switched_off(world, server, tmp_path, mode):
     change_realm(world, mode=mode, port=server.tls_port if mode == "ldaps" else server.port)
+    change_realm(world, verify=False, delete="capath")
     assert log_in(world, "ann", "ann's")
     tls_context(tmp_path / "other.pem")
     for wrong in ({}, {"capath": str(tmp_path / "other.pem")}):
-        change_realm(world, verify=True, **wrong)
+        change_realm(world, delete="verify", **wrong)
         with pytest.raises(AuthenticationError, match="certificate verify failed"):
             log_in(world, "ann", "ann's")
     change_realm(world, capath=str(server.certificate))
     assert log_in(world, "ann", "ann's")
-    change_realm(world, server1="localhost")
+    change_realm(world, server1="localhost", password=READER_PASSWORD)
     with pytest.raises(AuthenticationError, match="mismatch"):
         log_in(world, "ann", "ann's")
 
 
 def test_second_server_takes_over(world):
-    change_realm(world, server1="127.0.0.2")
+    change_realm(world, server1="127.0.0.2", password=READER_PASSWORD)
     with pytest.raises(AuthenticationError, match=r"unable to connect to '127\.0\.0\.2'"):
         log_in(world, "ann", "ann's")
-    change_realm(world, server2=HOST)
+    change_realm(world, server2=HOST, password=READER_PASSWORD)
     assert log_in(world, "ann", "ann's")
 
 
@@ -127,7 +129,7 @@ def test_response_that_never_ends_is_given_up(world, monkeypatch):
 
     monkeypatch.setattr(directory, "LOGIN_SECONDS", 1)
     with serving(Endless) as endless:
-        change_realm(world, port=endless.port)
+        change_realm(world, port=endless.port, mode="ldap")
         with pytest.raises(AuthenticationError, match="no complete response within 1 s"):
             log_in(world, "ann", "ann's")
 
@@ -173,7 +175,7 @@ def test_sync_takes_over_users_and_groups(world, capsys):
         ({"base_dn": f"ou=gone,{BASE}"}, "noSuchObject"),
         ({"group_dn": f"ou=gone,{BASE}"}, "noSuchObject"),
         ({"delete": "bind_dn"}, "noSuchObject|insufficientAccess"),
-        ({"server1": "127.0.0.2"}, "unable to connect"),
+        ({"server1": "127.0.0.2", "password": READER_PASSWORD}, "unable to connect"),
     ],
 )
 def test_failed_sync_changes_nothing(world, change, cause):
@@ -208,10 +210,10 @@ def store_server(world, text):
 def test_new_server_must_not_contradict_the_mode(world, key):
     for text in (f"ldap://{HOST}", f" LDAP://{HOST}", "ldapi://x", "a b", "[::1"):
         with pytest.raises(ApiError) as refused:
-            change_realm(world, mode="ldaps", **{key: text})
+            change_realm(world, mode="ldaps", password="new", **{key: text})
         assert "host name or an IP address" in refused.value.errors[key]
     for text in ("::1", "DC_1.example.test.", f"ldaps://{HOST}", f"{HOST}:636"):
-        change_realm(world, mode="ldaps", **{key: text})
+        change_realm(world, mode="ldaps", password="new", **{key: text})
 
 
 @pytest.mark.parametrize(
@@ -220,7 +222,7 @@ def test_new_server_must_not_contradict_the_mode(world, key):
 )
 def test_stored_url_gets_verified_tls_and_a_working_remedy(world, server, scheme, mode):
     store_server(world, f"{scheme}{HOST}:{server.port if scheme.lower() == 'ldap://' else server.tls_port}")
-    change_realm(world, mode=mode, verify=True)
+    change_realm(world, mode=mode, verify=True, delete="capath")
     with pytest.raises(AuthenticationError, match="certificate verify failed"):
         log_in(world, "ann", "ann's")
     change_realm(world, capath=str(server.certificate))
@@ -238,17 +240,64 @@ def test_stored_socket_url_is_not_used_in_place_of_tls(world, tmp_path):
     assert Kind.REALM_SERVER_INVALID in findings(world)
 
 
-def test_deleted_group_that_still_gives_access_is_reported_until_it_is_removed(world, tmp_path):
+def test_sync_without_options_ends_the_access_of_those_who_have_left(world, tmp_path):
     synced(world)
-    world.call("PUT /access/acl", path="/", groups="ops-corp", roles="Administrator")
-    entries = [*map(person, ("ann", "ben")), group("dev", member("ann"))]
-    with slapd(tmp_path / "slapd", "".join(entries)) as changed:
-        change_realm(world, port=changed.port)
-        for scope in ("both", "users"):
-            sync(world.settings, "corp", {"scope": scope})
-            assert findings(world)[Kind.REALM_ENTRY_VANISHED].evidence.endswith(" for ops-corp")
-        sync(world.settings, "corp", {"scope": "both", "remove-vanished": "entry;acl"})
-    assert Kind.REALM_ENTRY_VANISHED not in findings(world)
+    with slapd(tmp_path / "slapd", person("ann") + group("dev", member("ann"))) as changed:
+        change_realm(world, **changed.options)
+        users, groups = synced(world)
+    assert {name for name, user in users.items() if user.enable} == {"ann"}
+    assert groups == {"ops-corp": set(), "dev-corp": {"ann@corp"}}
+
+
+def test_tokens_of_those_who_have_left_stop_working_without_any_sync(world, tmp_path, caplog):
+    def disabled():
+        disable_departed_users(world.settings)
+        return {name for name, user in world.directory.users.users.items() if not user.enable} - {"off@pve"}
+
+    for name in ("ann", "ben", "local"):
+        world.call("POST /access/users/{userid}/token/{tokenid}", userid=f"{name}@corp", tokenid="ci")
+    assert disabled() == set()
+    change_realm(world, base_dn=f"ou=groups,{BASE}")
+    assert (disabled(), "lists no users at all" in caplog.text) == (set(), True)
+    for number, (others, gone) in enumerate([("ann", {"ben@corp"}), ("eve", {"ann@corp", "ben@corp"})]):
+        with slapd(tmp_path / f"slapd{number}", person(others) + person("zed")) as changed:
+            change_realm(world, **changed.options)
+            assert disabled() == gone
+
+
+def test_new_realm_sends_no_password_unencrypted_unless_it_says_so(world, tmp_path):
+    with slapd(tmp_path / "slapd", person("ann"), has_tls=False) as plain:
+        change_realm(world, port=plain.port)
+        with pytest.raises(AuthenticationError, match="check 'mode' and 'port'"):
+            log_in(world, "ann", "secret")
+        change_realm(world, mode="ldap")
+        assert log_in(world, "ann", "secret")
+
+
+def test_older_realm_keeps_working_and_never_returns_to_less_than_it_has_had(world, server, tmp_path):
+    def store(**options):
+        (world.mount / "realm-options.json").unlink(missing_ok=True)
+        values = {key: value for key, value in (server.options | options).items() if key != "password"}
+        lines = "".join(f"\t{key} {value}\n" for key, value in values.items())
+        (world.mount / "domains.cfg").write_text(f"ldap: corp\n{lines}")
+
+    def encryption():
+        return [world.directory.realms["corp"].options.get(key) for key in ("mode", "verify")]
+
+    with slapd(tmp_path / "slapd", person("ann", "ann's"), has_tls=False) as plain:
+        for options, recorded in [
+            ({"port": plain.port}, [None, None]),
+            ({"capath": plain.certificate}, ["ldap+starttls", None]),
+            ({"capath": plain.certificate, "port": server.tls_port, "secure": 1}, [None, None]),
+            ({}, ["ldap+starttls", "1"]),
+        ]:
+            store(**options)
+            assert log_in(world, "ann", "ann's")
+            assert encryption() == recorded
+            assert (Kind.REALM_INSECURE in findings(world)) == (recorded[1] is None)
+        change_realm(world, port=plain.port)
+        with pytest.raises(AuthenticationError, match="unable to connect"):
+            log_in(world, "ann", "ann's")
 
 
 def test_duplicate_group_loses_members_gains_none_and_is_reported(world, tmp_path):
@@ -256,7 +305,7 @@ def test_duplicate_group_loses_members_gains_none_and_is_reported(world, tmp_pat
     assert "twin@corp" in findings(world)[Kind.REALM_NAME_AMBIGUOUS].evidence
     twins = [group("ops", member("ann")), group("ops", member("eve")).replace("ou=groups", "ou=guests")]
     with slapd(tmp_path / "slapd", "".join([*map(person, ("ann", "ben", "eve")), *twins])) as changed:
-        change_realm(world, port=changed.port)
+        change_realm(world, port=changed.port, capath=str(changed.certificate))
         assert synced(world)[1] == {"ops-corp": {"ann@corp"}}
         synced(world, "users")
         assert findings(world)[Kind.REALM_NAME_AMBIGUOUS].evidence.endswith(" for ops-corp")
@@ -276,7 +325,9 @@ def test_name_of_several_entries_is_narrowed_to_one(world, tmp_path):
         *(person("twin", "first", title="staff"), person("twin", "second", unit="guests")),
     ]
     with slapd(tmp_path / "slapd", "".join(entries)) as server:
-        change_realm(world, port=server.port, user_attr="cn", filter="title=staff")
+        change_realm(
+            world, port=server.port, capath=str(server.certificate), user_attr="cn", filter="title=staff"
+        )
         for name, password in (("ann", "ann's"), ("ben", "ben's"), ("twin", "first")):
             assert log_in(world, name, password) == f"{name}@corp"
         for name, password in (("ann", "mirror's"), ("twin", "second")):
@@ -288,7 +339,7 @@ def test_filter_may_have_the_older_escapes(world, tmp_path):
     people = person("ann", title="ops (EU) *\\") + person("ben", title="ops (EU) x\\")
     with slapd(tmp_path / "slapd", people) as server:
         for text in (r"(title=ops \(EU\) \*\\)", r"title=ops \28EU\29 \2a\5c"):
-            change_realm(world, port=server.port, filter=text, check_connection=True)
+            change_realm(world, **server.options, filter=text, check_connection=True)
             assert synced(world, "users", "entry")[0].keys() == {"ann"}
 
 

@@ -126,16 +126,24 @@ def test_signed_userinfo_is_verified(provider, caplog):
         ({"_claim_names": {"groups": "src1"}}, {}, {"dev"}, "more than 200 groups"),
     ],
 )
-def test_overwrite_keeps_no_group_that_the_provider_does_not_confirm(
+def test_login_keeps_no_group_that_the_provider_does_not_confirm(
     provider, caplog, claims, userinfo, expected, logged
 ):
     caplog.set_level("INFO")
     provider.world.call("POST /access/users", userid="ann@sso", groups="ops-sso,dev")
     provider.claims, provider.replies[f"{ISSUER}/userinfo"] = claims, as_json({"sub": "ann", **userinfo})
-    assert provider.groups() == {"ops-sso", "dev"}
+    assert provider.groups() == (expected & {"ops-sso"}) | {"dev"}
     provider.configure(groups_overwrite=True, groups_autocreate=True)
     assert provider.groups() == expected
     assert logged in caplog.text
+
+
+def test_login_must_have_a_required_authentication_context(provider, caplog):
+    provider.configure(acr_values="mfa,key")
+    for provider.claims in ({}, {"acr": "password"}):
+        assert "not one of 'acr-values'" in refusal(provider, caplog)
+    provider.claims = {"acr": "key"}
+    assert provider.log_in() == "ann@sso"
 
 
 def test_unverified_address_needs_the_option_that_the_journal_names(provider, caplog):

@@ -33,6 +33,7 @@ def team(name, *members, unit="a"):
     return Entry(f"cn={name},ou={unit},dc=x", {}), [f"uid={each},dc=x".encode() for each in members]
 
 
+USERS_ONLY = {"scope": "users"}
 LISTING = Listing([person("ann", lastname="Arden"), person("new")], [team("ops", "ann", "new")])
 
 
@@ -56,19 +57,43 @@ def test_by_default_nothing_is_removed_and_edits_stay():
 
 
 @pytest.mark.parametrize(
-    ("remove", "scope", "names"),
-    [
-        ("none", "both", ["gone-corp", "old@corp"]),
-        ("none", "users", ["old@corp"]),
-        ("none", "groups", ["gone-corp"]),
-        ("acl", "both", ["old@corp"]),
-        ("entry", "both", []),
-    ],
+    ("scope", "is_enabled", "members"),
+    [("both", False, set()), ("users", False, {"old@corp"}), ("groups", True, set())],
 )
-def test_access_that_outlives_its_directory_entry_is_reported(remove, scope, names):
-    _, outcome = merged(remove, given={"scope": scope})
-    assert outcome.vanished_groups + outcome.vanished_users == names
-    assert [text.split("'")[1] for text in sorted(outcome.warnings)] == names
+def test_access_ends_with_the_directory_entry(scope, is_enabled, members):
+    config, _ = merged(given={"scope": scope}, text=USERS.replace("gone-corp:", "gone-corp:bob@pve,"))
+    assert config.users["old@corp"].enable == is_enabled
+    assert config.groups["gone-corp"].users == {"bob@pve", *members}
+    assert "old@corp!tk" in config.tokens
+
+
+@pytest.mark.parametrize("listing", [Listing([], LISTING.groups), Listing(LISTING.users, [])])
+def test_empty_listing_locks_nobody_out(listing):
+    with pytest.raises(LdapError, match="at all"):
+        merged(listing=listing)
+
+
+def several(dn, *names):
+    return Entry(f"{dn},dc=x", {"uid": [name.encode() for name in names]})
+
+
+@pytest.mark.parametrize("dn", ["uid=old", "uid=alias", "cn=Old One"])
+@pytest.mark.parametrize("names", [("old", "alias"), ("alias", "old")])
+def test_order_of_an_entrys_names_does_not_matter(dn, names):
+    config, outcome = merged("entry", Listing([person("ann"), several(dn, *names)], []), USERS_ONLY)
+    assert (outcome.removed_users, "alias@corp" in config.users) == ([], False)
+
+
+def test_further_name_does_not_take_the_account_of_another_entry():
+    listing = Listing([person("old"), several("uid=eve", "eve", "old")], [team("ops", "old")])
+    config, outcome = merged(listing=listing)
+    assert ("eve@corp" in config.users, outcome.ambiguous_users) == (True, [])
+
+
+def test_order_of_a_groups_names_does_not_matter():
+    group = Entry("ou=1,dc=x", {"cn": [b"alias", b"ops"]}), [b"uid=new,dc=x"]
+    config, _ = merged(listing=Listing(LISTING.users, [group]), group_name_attr="cn")
+    assert ("new@corp" in config.groups["ops-corp"].users, "alias-corp" in config.groups) == (True, False)
 
 
 def test_removing_properties_keeps_the_switch_and_the_second_factor():
@@ -134,6 +159,7 @@ def test_duplicate_group_only_loses_members():
 @given(st.text(max_size=12), st.text(max_size=12), st.text(max_size=12))
 def test_any_text_stays_in_its_field(name, value, group):
     listing = Listing([person(name, comment=value, keys=value, email=value)], [team(group, name)])
+    listing = Listing([*listing.users, person("zed")], [*listing.groups, team("zed")])
     config, _ = merged(listing=listing)
     again, warnings = parse_user_config(change_text(USERS, config))
     assert (again, warnings) == (config, [])
@@ -192,14 +218,15 @@ NOW_IN_AD = (NOW + 11_644_473_600) * 10**7
 )
 def test_account_that_the_directory_has_locked_is_disabled(attribute, locked, usable):
     for value in (locked, *usable):
-        config, _ = merged(listing=Listing([person("old", **{attribute: value})], [], NOW))
+        config, _ = merged(listing=Listing([person("old", **{attribute: value})], [], NOW), given=USERS_ONLY)
         assert config.users["old@corp"].enable == (value != locked), value
 
 
 def test_duplicate_user_is_disabled_once_all_entries_are_locked():
     locked = person("old", nsAccountLock="true")
     for other, is_enabled in ((person("old"), True), (locked, False)):
-        assert merged(listing=Listing([locked, other], []))[0].users["old@corp"].enable == is_enabled
+        config, _ = merged(listing=Listing([locked, other], []), given=USERS_ONLY)
+        assert config.users["old@corp"].enable == is_enabled
 
 
 def test_freeipas_compat_tree_makes_no_user_ambiguous():
@@ -208,19 +235,21 @@ def test_freeipas_compat_tree_makes_no_user_ambiguous():
         listing=Listing([mirror, person("old", nsAccountLock="TRUE")], [team("ops", "old")])
     )
     assert not config.users["old@corp"].enable
-    assert [text for text in outcome.warnings if "gone-corp" not in text] == []
+    assert outcome.warnings == []
     assert "old@corp" in config.groups["ops-corp"].users
 
 
 def test_unknown_name_in_sync_attributes_is_only_a_warning():
     listing = Listing([person("o'lee", mail="a@example.org")], [])
-    config, outcome = merged(listing=listing, sync_attributes="phone=mobile,email=mail")
+    config, outcome = merged(listing=listing, given=USERS_ONLY, sync_attributes="phone=mobile,email=mail")
     assert config.users["o'lee@corp"].email == "a@example.org"
-    assert ["'phone'" in text for text in outcome.warnings if "not in the directory" not in text] == [True]
+    assert ["'phone'" in text for text in outcome.warnings] == [True]
 
 
 def test_members_leave_a_group_whose_name_a_longer_realm_has_taken():
     text = USERS.replace("ops-eu-corp:bob@pve", "ops-eu-corp:ann@corp,bob@pve,old@corp")
-    config, outcome = merged(listing=Listing(LISTING.users, [team("ops-eu", "ann", "new")]), text=text)
+    config, outcome = merged(
+        listing=Listing(LISTING.users, [team("ops-eu", "ann", "new"), team("ops")]), text=text
+    )
     assert config.groups["ops-eu-corp"].users == {"ann@corp", "bob@pve"}
     assert outcome.ambiguous_groups == ["ops-eu-corp"]

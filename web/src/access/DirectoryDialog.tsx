@@ -31,7 +31,7 @@ export function DirectoryDialog({ realm, onClose }: { realm: string | undefined;
   if (data === undefined) return <Failure failure={failure} title="The realm could not be read" />;
   const stored = Object.fromEntries(Object.entries<string | number>(data).map(([key, value]) => [key, String(value)]));
   if (stored["type"] === "openid") return <ProviderForm stored={{ ...stored, realm }} onClose={onClose} />;
-  return <Form stored={{ mode: stored["secure"] === "1" ? "ldaps" : "ldap", ...stored, realm }} onClose={onClose} />;
+  return <Form stored={{ ...(stored["secure"] === "1" && { mode: "ldaps" }), ...stored, realm }} onClose={onClose} />;
 }
 
 function Form({ stored, onClose }: { stored: Values | undefined; onClose: () => void }): ReactElement {
@@ -48,7 +48,7 @@ function Form({ stored, onClose }: { stored: Values | undefined; onClose: () => 
     else await change("POST", "/access/domains", { ...common, type: isAd ? "ad" : "ldap" });
   };
   return (
-    <FormDialog title={stored ? `Edit directory of ${valueOf("realm")}` : "Add realm"} submitLabel="Save" size="medium" canSubmit={required.every(valueOf)} fields={["realm", ...[...SERVERS, ...naming, ...SYNC].map(([key]) => key)]} onSubmit={save} onClose={onClose}>
+    <FormDialog title={stored ? `Edit directory of ${valueOf("realm")}` : "Add realm"} submitLabel="Save" size="medium" canSubmit={required.every(valueOf)} fields={["realm", "password", ...[...SERVERS, ...naming, ...SYNC].map(([key]) => key)]} onSubmit={save} onClose={onClose}>
       {(errors) => {
         const text = ([key, label, hint]: Field): ReactElement => <TextField key={key} label={label} hint={hint} value={valueOf(key)} onChange={set(key)} isRequired={required.includes(key)} fault={errors[key]} />;
         return (
@@ -56,11 +56,11 @@ function Form({ stored, onClose }: { stored: Values | undefined; onClose: () => 
             {!stored && text(["realm", "Name", "Its users are called NAME@REALM."])}
             {!stored && <ChoiceField label="Type" value={valueOf("type")} choices={[...DIRECTORIES]} onChange={(type) => setValues({ ...values, type, domain: "", base_dn: "", user_attr: type === "ad" ? "" : "uid" })} />}
             {[...SERVERS, ...naming].map(text)}
-            <ChoiceField label="Encryption" value={valueOf("mode")} choices={MODES} onChange={set("mode")} />
-            {valueOf("mode") !== "ldap" && <CheckField label="Verify the server's certificate" value={valueOf("verify") === "1"} onChange={(isOn) => set("verify")(isOn ? "1" : "0")} />}
-            {valueOf("mode") !== "ldap" && valueOf("verify") === "1" && text(["capath", "CA file", "A path that all nodes have. Default: the host's authorities."])}
+            <ChoiceField label="Encryption" value={valueOf("mode")} choices={stored && !stored["mode"] ? [["", "Default (STARTTLS)"], ...MODES] : MODES} onChange={set("mode")} />
+            {valueOf("mode") !== "ldap" && <CheckField label="Verify the server's certificate" value={valueOf("verify") !== "0"} onChange={(isOn) => set("verify")(isOn ? "1" : "0")} />}
+            {valueOf("mode") !== "ldap" && valueOf("verify") !== "0" && text(["capath", "CA file", "A path that all nodes have. Default: the host's authorities."])}
             {text(["bind_dn", "Bind user", "An account that may read the directory."])}
-            <TextField label="Bind password" type="password" autoComplete="new-password" placeholder={stored && "Unchanged"} value={valueOf("password")} onChange={set("password")} />
+            <TextField label="Bind password" type="password" autoComplete="new-password" placeholder={stored && "Unchanged"} value={valueOf("password")} onChange={set("password")} fault={errors["password"]} />
             {SYNC.map(text)}
             <CheckField label="Try the connection before saving" value={isChecked} onChange={setChecked} />
           </>

@@ -23,7 +23,7 @@ const TEXTS = [
 const SWITCHES = [
   ["autocreate", "Create users at their first login"],
   ["groups-autocreate", "Create unknown groups"],
-  ["groups-overwrite", "Remove users from all other groups"],
+  ["groups-overwrite", "Also remove users from groups that are not the realm's"],
   ["allow-unverified-email", "Accept an unverified e-mail address as the name"],
 ] as const;
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from quorate.access.ldap.entries import Entry
 from quorate.access.ldap.options import LdapError, LdapRealm
 from quorate.access.ldap.servers import parse_endpoint
+from quorate.access.ldap.transport import negotiable, with_implied
 from quorate.base.tls_client import client_context
 
 with warnings.catch_warnings():  # it imports names that pyasn1 has deprecated
@@ -46,17 +47,22 @@ def connected(realm: LdapRealm, timeout: int) -> Iterator[Client]:
     """Connect to the first server that responds. ``timeout``: seconds for each later request."""
     failures = []
     for server in realm.servers:
-        client = Client(realm, server, timeout)
-        try:
+        for values in negotiable(realm.realm):
+            client = Client(LdapRealm(realm.name, with_implied(realm.realm, values)), server, timeout)
             try:
-                client.open()
-            except LdapError as err:
-                failures.append(str(err))
-                continue
-            yield client
-            return
-        finally:
-            client.close()
+                try:
+                    client.open()
+                except LdapError as err:
+                    failure = str(err)
+                    if client.is_unreachable:
+                        break
+                    continue
+                client.negotiated = values
+                yield client
+                return
+            finally:
+                client.close()
+        failures.append(failure)
     raise LdapError("; ".join(failures))
 
 
@@ -65,11 +71,15 @@ class Client:
         self._realm, self._name, self._timeout = realm, server, timeout
         self._is_late = False
         self._connection: Any = None
+        self.is_unreachable = False
+        """Whether `open` has failed before TLS could matter."""
+        self.negotiated: dict[str, str] = {}
+        """The values with which it has connected, for the options that the realm lacks."""
 
     def open(self) -> None:
         host, port, mode = parse_endpoint(self._realm, self._name)
         tls = None if mode == "ldap" else _Tls(_context(self._realm), host)
-        with self._request("connect to", 2 * CONNECT_SECONDS):
+        with self._explaining(), self._request("connect to", 2 * CONNECT_SECONDS):
             server = ldap3.Server(
                 host,
                 port,
@@ -86,7 +96,11 @@ class Client:
                 check_names=False,
                 return_empty_attributes=False,
             )
-            self._connection.open()
+            try:
+                self._connection.open()
+            except _ERRORS:
+                self.is_unreachable = tls is None or not tls.has_started
+                raise
             if mode == "ldap+starttls" and not self._connection.start_tls(read_server_info=False):
                 raise LdapError(f"'{self._name}' refuses STARTTLS: {self._outcome()}")
             if tls is not None and not isinstance(self._connection.socket, ssl.SSLSocket):
@@ -135,6 +149,13 @@ class Client:
                 break
         raise LdapError(f"more than {MAX_ENTRIES} entries match below '{base}': narrow the realm's filter")
 
+    def has_match(self, base: str, query: str) -> bool:
+        with self._request("search", self._timeout):
+            self._connection.search(
+                base, query, ldap3.SUBTREE, attributes=[ldap3.NO_ATTRIBUTES], size_limit=1
+            )
+            return any(each["type"] == "searchResEntry" for each in self._connection.response or ())
+
     def all_values(self, entry: Entry, attribute: str) -> list[bytes]:
         """Return an attribute's values. Active Directory sends at most 1,500 at a time."""
         prefix, values = f"{attribute.lower()};range=", list(entry.attributes.get(attribute.lower(), ()))
@@ -156,6 +177,18 @@ class Client:
         result = self._connection.result or {}
         message = "".join(filter(str.isprintable, str(result.get("message") or "")))[:200]
         return f"{result.get('description', 'no result')}{f' ({message})' if message else ''}"
+
+    @contextmanager
+    def _explaining(self) -> Iterator[None]:
+        """Name the options that a failure of TLS calls for."""
+        try:
+            yield
+        except LdapError as err:
+            if self.is_unreachable or self._is_late:
+                raise
+            is_untrusted = "certificate verify failed" in str(err)
+            advice = "name the server's CA with 'capath'" if is_untrusted else "check 'mode' and 'port'"
+            raise LdapError(f"{err}: {advice}") from err
 
     @contextmanager
     def _request(self, verb: str, seconds: int) -> Iterator[None]:
@@ -183,8 +216,10 @@ class _Tls(ldap3.Tls):  # type: ignore[misc]
     def __init__(self, context: ssl.SSLContext, server: str) -> None:
         super().__init__()
         self._context, self._server = context, server
+        self.has_started = False
 
     def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
+        self.has_started = True
         connection.socket.settimeout(CONNECT_SECONDS)
         connection.socket = self._context.wrap_socket(connection.socket, server_hostname=self._server)
 

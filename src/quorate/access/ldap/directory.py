@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 
-from quorate.access.ldap.accounts import STATE_ATTRIBUTES, without_mirrors
+from quorate.access.ldap.accounts import STATE_ATTRIBUTES, is_locked, without_mirrors
 from quorate.access.ldap.bind_password import read_bind_password
 from quorate.access.ldap.client import LOGIN_SECONDS, SYNC_SECONDS, Client, connected, equality_filter
 from quorate.access.ldap.entries import Entry
 from quorate.access.ldap.merge import Listing
 from quorate.access.ldap.options import LdapError, LdapRealm, SyncOptions
+from quorate.access.ldap.transport import with_implied
 from quorate.access.login_slots import login_slot
+from quorate.access.store import change_domains
 from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
 
 
 def check_password(settings: Settings, realm: LdapRealm, name: str, password: str) -> None:
     """Raise unless the directory accepts the user's password."""
     if not password:
         raise LdapError("the password is empty")
-    with login_slot(settings, realm.name, LdapError), connected(realm, LOGIN_SECONDS) as client:
+    with login_slot(settings, realm.name, LdapError), _connected(settings, realm, LOGIN_SECONDS) as client:
         if realm.is_ad:
             client.bind(name if "@" in name else f"{name}@{realm.required('domain')}", password)
             return
@@ -58,7 +62,7 @@ def check_connection(realm: LdapRealm, bind_password: str) -> None:
 def read_listing(settings: Settings, realm: LdapRealm, *, with_groups: bool) -> Listing:
     """Return all users, and perhaps all groups with their members. Never returns a part."""
     attributes = _user_attributes(realm)
-    with connected(realm, SYNC_SECONDS) as client:
+    with _connected(settings, realm, SYNC_SECONDS) as client:
         _bind_service(client, realm, read_bind_password(settings, realm.name))
         base = _base(client, realm)
         users = client.search(base, realm.user_filter, attributes)
@@ -67,6 +71,33 @@ def read_listing(settings: Settings, realm: LdapRealm, *, with_groups: bool) -> 
         wanted = ["member", "uniqueMember", *filter(None, [realm.get("group_name_attr")])]
         groups = client.search(realm.get("group_dn") or base, realm.group_filter, wanted)
         return Listing(users, [(group, _members(client, group)) for group in groups], time.time())
+
+
+def look_up_accounts(settings: Settings, realm: LdapRealm, names: Collection[str]) -> dict[str, bool]:
+    """Return for each name that has an entry whether that is unlocked. As a login, it ignores ``filter``."""
+    usable = {}
+    with _connected(settings, realm, SYNC_SECONDS) as client:
+        _bind_service(client, realm, read_bind_password(settings, realm.name))
+        base = _base(client, realm)
+        for name in names:
+            query = f"(&{equality_filter(realm.user_attribute, name)}{realm.user_class_filter})"
+            if entries := without_mirrors(client.search(base, query, sorted(STATE_ATTRIBUTES))):
+                usable[name] = not all(is_locked(entry, time.time()) for entry in entries)
+        if not usable and not client.has_match(base, realm.user_class_filter):
+            raise LdapError("the directory lists no users at all: check what the realm's bind user may read")
+    return usable
+
+
+@contextmanager
+def _connected(settings: Settings, realm: LdapRealm, timeout: int) -> Iterator[Client]:
+    """Connect, and record the encryption that was negotiated, so that no later connection accepts less."""
+    with connected(realm, timeout) as client:
+        if client.negotiated:
+            # Without quorum, the next connection records it
+            with suppress(CfsError), change_domains(settings) as (realms, _):
+                if realms.get(realm.name) == realm.realm:
+                    realms[realm.name] = with_implied(realm.realm, client.negotiated)
+        yield client
 
 
 def _user_attributes(realm: LdapRealm) -> list[str]:

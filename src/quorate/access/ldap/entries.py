@@ -27,6 +27,10 @@ class Entry:
         values = self.attributes.get(attribute.lower())
         return values[0].decode() if values else None
 
+    def texts(self, attribute: str) -> list[str]:
+        """Return all values of the attribute."""
+        return [value.decode(errors="replace") for value in self.attributes.get(attribute.lower(), ())]
+
 
 def comparable(dn: bytes) -> Name:
     """Return a value that is equal for all spellings of a name: case, spaces and escapes may differ."""

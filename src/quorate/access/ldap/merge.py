@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import Any, Final
 
 from quorate.access.changes import ChangeError, check_new_userid
@@ -40,9 +42,6 @@ class Outcome:
     ambiguous_users: list[str] = field(default_factory=list)
     ambiguous_groups: list[str] = field(default_factory=list)
     """Those of ``user.cfg`` whose name several entries have."""
-    vanished_users: list[str] = field(default_factory=list)
-    vanished_groups: list[str] = field(default_factory=list)
-    """Those that the directory no longer lists, but whose tokens or members still have access."""
 
 
 def merge(
@@ -77,10 +76,23 @@ class _Merge:
             self._realm.user_attribute,
         )
         named: dict[str, list[Entry]] = {}
+        holders = Counter(
+            fold(name) for entry in without_mirrors(entries) for name in {*entry.texts(attribute)}
+        )
+
+        def rank(entry: Entry, name: str) -> tuple[bool, bool, bool]:
+            """A server may return several names in any order, so one that has an account comes first."""
+            user = self._config.users.get(spellings.get(fold(name + self._suffix), ""))
+            if user is None or (holders[fold(name)] > 1 and name != first_value(entry.dn)):
+                return False, False, False  # another entry's account is not for the taking
+            return True, user.enable, name == first_value(entry.dn)
+
         for entry in entries:
             try:
                 if (name := entry.first(attribute)) is None:
                     raise ValueError(f"it has no '{attribute}'")
+                if len(names := entry.texts(attribute)) > 1:
+                    name = max(names, key=partial(rank, entry))
                 userid = parse_user_id(name + self._suffix)[0]
                 if userid not in self._own:
                     check_new_userid(userid)
@@ -97,7 +109,8 @@ class _Merge:
 
     def merge_users(self, users: dict[str, Entry]) -> None:
         config, vanished = self._config, self._own - users.keys() - self._ambiguous.keys()
-        self._check_not_all_vanished("users", vanished, len(users))
+        enabled = {userid for userid in vanished if config.users[userid].enable}
+        self._check_not_all_vanished("users", vanished, enabled, len(users))
         # A user who was removed by hand may still know the secret of a token
         self._remove_tokens(users.keys() - self._own)
         for userid, entry in users.items():
@@ -126,10 +139,9 @@ class _Merge:
                 del config.users[userid]
                 self.outcome.removed_users.append(userid)
                 self.outcome.changes.append(f"removing user '{userid}'")
-        for userid in sorted(vanished & {split_token(token)[0] for token in config.tokens}):
-            if config.users[userid].enable:
-                self._warn(f"user '{userid}' is not in the directory, but its API tokens still work")
-                self.outcome.vanished_users.append(userid)
+        for userid in sorted(enabled & config.users.keys()):  # API tokens never consult the directory
+            config.users[userid].enable = False
+            self.outcome.changes.append(f"disabling user '{userid}': the directory does not list it")
 
     def merge_groups(
         self,
@@ -160,7 +172,8 @@ class _Merge:
         vanished = {
             name for name in config.groups if name.endswith(suffix) and not name.endswith(foreign)
         } - found.keys()
-        self._check_not_all_vanished("groups", vanished, len(found))
+        filled = {name for name in vanished if config.groups[name].users & self._own}
+        self._check_not_all_vanished("groups", vanished, filled, len(found))
         for name, listed in found.items():
             if name not in ambiguous:
                 self._set_group(name, listed)
@@ -174,11 +187,9 @@ class _Merge:
         for name in sorted(vanished) if "entry" in self._options.removals else ():
             del config.groups[name]
             self.outcome.changes.append(f"removing group '{name}'")
-        granted = {name for entry in config.acl.values() for name in entry.groups}
-        for name in sorted(vanished & granted & config.groups.keys()):
-            if any(userid.endswith(self._suffix) for userid in config.groups[name].users):
-                self._warn(f"group '{name}' is not in the directory, but its members keep its permissions")
-                self.outcome.vanished_groups.append(name)
+        for name in sorted(filled & config.groups.keys()):
+            config.groups[name] = replace(config.groups[name], users=config.groups[name].users - self._own)
+            self.outcome.changes.append(f"emptying group '{name}': the directory does not list it")
 
     def _shrink_shadowed(self, name: str, listed: set[str]) -> None:
         """The name is another realm's now, but this realm's members must still be able to leave the group."""
@@ -199,8 +210,11 @@ class _Merge:
 
     def _group_name(self, entry: Entry) -> str:
         attribute = self._realm.get("group_name_attr")
-        values = entry.attributes.get(attribute.lower(), ()) if attribute else ()
-        return values[0].decode(errors="replace") if values else first_value(entry.dn)
+        names = entry.texts(attribute) if attribute else []
+        known = [name for name in names if f"{name}-{self._realm.name}" in self._config.groups]
+        if first_value(entry.dn) in known:  # a server may return several names in any order
+            return first_value(entry.dn)
+        return next(iter(sorted(known) or names), None) or first_value(entry.dn)
 
     def _starting_point(self, old: User | None) -> User:
         if old is None:
@@ -221,10 +235,11 @@ class _Merge:
             values["enable"] = False  # the directory refuses the login, but knows nothing of API tokens
         return values
 
-    def _check_not_all_vanished(self, what: str, vanished: Collection[str], found: int) -> None:
-        if vanished and not found and self._options.removals & {"acl", "entry"}:
+    def _check_not_all_vanished(self, what: str, vanished: set[str], active: set[str], found: int) -> None:
+        """``active``: those of ``vanished`` that still give access."""
+        if not found and (active or (vanished and self._options.removals & {"acl", "entry"})):
             raise LdapError(
-                f"the directory lists no {what} at all, so nothing is removed: check the realm's base DN and"
+                f"the directory lists no {what} at all, so nothing is changed: check the realm's base DN and"
                 " filter, and what its bind user may read"
             )
 

@@ -59,10 +59,11 @@ def apply(
         with raising(OpenIdError, ChangeError):
             add_user(config, userid, _properties(claims), ())
     listed = _groups(realm, claims)
-    if realm.get("groups-claim") and realm.is_on("groups-overwrite"):
+    if realm.get("groups-claim"):
         # Providers omit the claim for a user without groups. A mistyped claim must not cost the other groups.
+        leaves_all = listed is not None and realm.is_on("groups-overwrite")
         for name, group in config.groups.items():
-            if listed is not None or _is_own(realm, name, realms):
+            if leaves_all or _is_own(realm, name, realms):
                 group.users.discard(userid)
     for each in listed or ():
         if _why_ignored(config, realm, each, realms) is None:
@@ -85,7 +86,7 @@ def group_problem(realm: OpenIdRealm, claims: Mapping[str, object]) -> str | Non
     if listed is not None:
         invalid = [name for name in listed if not _is_group(name)]
         return f"invalid group names are ignored: {invalid!r:.{_MAX_TEXT}}" if invalid else None
-    effect = "the user leaves the realm's groups" if realm.is_on("groups-overwrite") else "the groups stay"
+    effect = "the user leaves the realm's groups"
     if isinstance(elsewhere := claims.get("_claim_names"), dict) and claim in elsewhere:
         return (
             f"the provider sent a link instead of the claim '{claim}', so {effect}: Entra ID does that for"

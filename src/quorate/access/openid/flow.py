@@ -117,6 +117,12 @@ def _claims(
         nonce=pending.nonce,
         audiences=split_list(realm.get("audiences")),
     )
+    # The user can take them out of the address to which the browser is sent
+    if (contexts := split_list(realm.get("acr-values"))) and claims.get("acr") not in contexts:
+        raise OpenIdError(
+            f"the login has the authentication context {claims.get('acr')!r:.100}, which is not one of"
+            " 'acr-values': configure it there, or delete that option"
+        )
     more = (
         provider.userinfo(tokens.get("access_token")) if realm.is_on("query-userinfo", default=True) else None
     )

@@ -37,8 +37,7 @@ def check_realms(host: Host) -> list[Trouble]:
             )
     invalid = [trouble for realm in directories for trouble in _invalid_servers(realm)]
     ambiguous = [trouble for realm in directories for trouble in _ambiguous_names(host, realm.name)]
-    vanished = [trouble for realm in directories for trouble in _vanished_names(host, realm.name)]
-    return [*exposed, *invalid, *ambiguous, *vanished, *_failed_jobs(host), *_unusable_keys(host)]
+    return [*exposed, *invalid, *ambiguous, *_failed_jobs(host), *_unusable_keys(host)]
 
 
 def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
@@ -70,22 +69,12 @@ def _invalid_servers(realm: LdapRealm) -> Iterator[Trouble]:
 
 
 def _ambiguous_names(host: Host, realm: str) -> Iterator[Trouble]:
-    if names := read_names(host.cfs, realm, "ambiguous"):
+    if names := read_names(host.cfs, realm):
         evidence = f"the last sync of realm '{realm}' found several entries for {', '.join(names)}"
         command = manual(
             "after renaming or filtering out the duplicates", f"pveum realm sync {realm} --scope both"
         )
         yield Trouble(Kind.REALM_NAME_AMBIGUOUS, evidence, (command,), CLUSTER)
-
-
-def _vanished_names(host: Host, realm: str) -> Iterator[Trouble]:
-    if names := read_names(host.cfs, realm, "vanished"):
-        evidence = f"the last sync of realm '{realm}' found no entry for {', '.join(names)}"
-        command = manual(
-            "to delete all that the directory no longer lists",
-            f"pveum realm sync {realm} --scope both --remove-vanished 'entry;acl'",
-        )
-        yield Trouble(Kind.REALM_ENTRY_VANISHED, evidence, (command,), CLUSTER)
 
 
 def _failed_jobs(host: Host) -> Iterator[Trouble]:

@@ -11,7 +11,6 @@ import pytest
 from quorate.access.users import format_user_config, parse_user_config
 from quorate.base.process.commands import Result
 from quorate.schema import ApiError
-from quorate.tasks.caller_warnings import collecting
 from tests.unit.api.access_world import PASSWORD, USERS, AccessWorld
 
 LOCKS_HELD = "priv/lock"
@@ -301,14 +300,6 @@ def test_realms(world: AccessWorld) -> None:
     assert "corp" not in world.text("domains.cfg")
 
 
-def test_deleting_a_realm_warns_that_its_users_remain(world: AccessWorld, capsys) -> None:
-    (world.mount / "domains.cfg").write_text("ldap: corp\n\nldap: orp\n")
-    world.call("POST /access/users", userid="ann@corp")
-    for realm, is_warned in (("orp", False), ("corp", True)):
-        world.call("DELETE /access/domains/{realm}", realm=realm)
-        assert ("(1) keep their API tokens" in "".join(capsys.readouterr())) == is_warned
-
-
 def test_files_in_an_old_encoding(world: AccessWorld) -> None:
     comment = "# Büro\n".encode("latin-1")
     (world.mount / "domains.cfg").write_bytes(comment + b"\npve: pve\n\tdefault 1\n")
@@ -330,13 +321,9 @@ def test_login_without_a_provider_is_refused(world: AccessWorld) -> None:
     assert _refused(world, "POST /access/openid/auth-url")[2].keys() == {"realm"}
 
 
-def test_second_factor_of_an_openid_realm_is_said_to_have_no_effect(world: AccessWorld) -> None:
-    with collecting() as warnings:
-        world.call("POST /access/domains", realm="sso", type="openid", issuer_url="https://a", client_id="c")
-        world.call("PUT /access/domains/{realm}", realm="pve", tfa="type=oath")
-        assert warnings == []
-        world.call("PUT /access/domains/{realm}", realm="sso", tfa="type=oath")
-    assert ["has no effect" in text for text in warnings] == [True]
+def test_openid_realm_cannot_seem_to_require_a_second_factor(world: AccessWorld) -> None:
+    world.call("POST /access/domains", realm="sso", type="openid", issuer_url="https://a", client_id="c")
+    assert _refused(world, "PUT /access/domains/{realm}", realm="sso", tfa="type=oath")[2].keys() == {"tfa"}
 
 
 def test_what_lies_below_access(world: AccessWorld) -> None:

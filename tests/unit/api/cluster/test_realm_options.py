@@ -81,3 +81,71 @@ def test_new_realm_cannot_take_over_the_group_of_another(world):
     with pytest.raises(ApiError, match="group 'adm-us-corp' of realm 'corp' would belong to"):
         world.call("POST /access/domains", realm="us-corp", **LDAP)
     world.call("POST /access/domains", realm="de-corp", **LDAP)
+
+
+def stored(world):
+    return {key: world.directory.realms["corp"].options.get(key) for key in ("mode", "verify")}
+
+
+def test_new_realm_stores_verified_tls_and_clients_read_back_what_they_wrote(world):
+    add(world, LDAP, secure=False)
+    assert "\tmode ldap+starttls\n" in world.text("domains.cfg")
+    assert "\tverify 1\n" in world.text("domains.cfg")
+    assert read(world).keys() == {*LDAP, "secure", "digest"}
+    for change, mode, verify, shown in [
+        ({"secure": True}, None, "1", set()),
+        ({"mode": "ldap", "verify": False, "secure": False}, "ldap", "0", {"mode", "verify"}),
+        ({"delete": "mode,verify"}, "ldap+starttls", "1", set()),
+        ({"verify": True}, "ldap+starttls", "1", {"verify"}),
+    ]:
+        world.call(f"PUT {ONE}", realm="corp", **change)
+        assert (stored(world), read(world).keys() & {"mode", "verify"}) == (
+            {"mode": mode, "verify": verify},
+            shown,
+        )
+
+
+def test_change_of_an_older_realm_does_not_decide_its_encryption(world):
+    (world.mount / "domains.cfg").write_text("ldap: corp\n\tserver1 a\n")
+    world.call(f"PUT {ONE}", realm="corp", comment="new")
+    assert stored(world) == {"mode": None, "verify": None}
+
+
+@pytest.mark.parametrize(
+    ("options", "secret", "same", "other"),
+    [
+        (LDAP, "password", {"server2": "127.0.0.1", "port": 1}, {"server1": "127.0.0.2"}),
+        (LDAP, "password", {"server1": "127.0.0.1"}, {"server2": "127.0.0.2"}),
+        (OPENID, "client-key", {"issuer-url": "https://ID.example.test/a"}, {"issuer-url": "https://b.test"}),
+    ],
+)
+def test_new_server_needs_the_secret_again(world, options, secret, same, other):
+    add(world, options, **{secret: "old"})
+    world.call(f"PUT {ONE}", realm="corp", **same)
+    with pytest.raises(ApiError) as refused:
+        world.call(f"PUT {ONE}", realm="corp", **other)
+    assert refused.value.errors.keys() == {secret}
+    world.call(f"PUT {ONE}", realm="corp", **other, **{secret: "new"})
+
+
+def enabled(world):
+    return {name for name, user in world.directory.users.users.items() if user.enable} - {"root@pam"}
+
+
+@pytest.mark.parametrize(
+    ("successor", "returning"),
+    [(LDAP | {"server1": "127.0.0.2"}, {"ann@corp"}), (LDAP | {"base_dn": "dc=y"}, set()), (OPENID, set())],
+)
+def test_users_of_a_deleted_realm_return_only_with_their_provider(world, successor, returning):
+    add(world, LDAP)
+    (world.mount / "user.cfg").write_text("user:ann@corp:1:0::::::\nuser:off@corp:0:0::::::\n")
+    world.call(f"DELETE {ONE}", realm="corp")
+    assert enabled(world) == set()
+    add(world, successor)
+    assert enabled(world) == returning
+
+
+def test_users_of_a_realm_that_another_version_deleted_are_not_inherited(world):
+    (world.mount / "user.cfg").write_text("user:ann@corp:1:0::::::\nuser:bob@pve:1:0::::::\n")
+    add(world, OPENID)
+    assert enabled(world) == {"bob@pve"}

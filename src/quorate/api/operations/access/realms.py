@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from copy import deepcopy
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
 from quorate.access.changes import ChangeError
+from quorate.access.deleted_realms import adopt_users, disable_users
 from quorate.access.directory import directory_of
 from quorate.access.domains import BUILTIN, RENEWAL_HOURS, TFA, Realm
 from quorate.access.ldap.bind_password import read_bind_password, write_bind_password
 from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
 from quorate.access.ldap.servers import ONLY_ADDRESS, SERVER_KEYS, is_acceptable
-from quorate.access.sessions.revocation import revoke_tickets
-from quorate.access.store import DOMAINS, change_domains, change_users
+from quorate.access.ldap.transport import chosen_options, secure_defaults, with_implied
+from quorate.access.store import DOMAINS, change_domains
 from quorate.access.users import UserConfig
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import failing
@@ -24,6 +24,7 @@ from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
 from quorate.config.lines import encode
+from quorate.config.secret_scope import ENTER_AGAIN, server_of
 from quorate.node.files import digest_of
 from quorate.realmsync.reported_names import forget_names
 from quorate.schema import (
@@ -71,7 +72,7 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
     "case-sensitive": _flag("Whether user names are case-sensitive."),
 }
 FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
-    "acr-values": _text("OpenID: authentication context."),
+    "acr-values": _text("OpenID: authentication contexts, one of which each login must have."),
     "allow-unverified-email": Boolean(
         description="OpenID: accept an address that the provider has not verified as the user's name. Set it"
         " only if users cannot change their address there.",
@@ -98,12 +99,16 @@ FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "groups-autocreate": Boolean(description="OpenID: create unknown groups.", optional=True, default=False),
     "groups-claim": String(description="OpenID: claim with the user's groups.", optional=True),
     "groups-overwrite": Boolean(
-        description="OpenID: remove the user from all other groups at each login.",
+        description="OpenID: at each login, also remove the user from the groups that are not the realm's.",
         optional=True,
         default=False,
     ),
     "issuer-url": _text("OpenID: issuer."),
-    "mode": String(description="LDAP: protocol.", optional=True, enum=("ldap", "ldaps", "ldap+starttls")),
+    "mode": String(
+        description="LDAP: protocol; by default 'ldap+starttls'. 'ldap' sends passwords unencrypted.",
+        optional=True,
+        enum=("ldap", "ldaps", "ldap+starttls"),
+    ),
     "port": Integer(description="Port of the server.", optional=True, minimum=1, maximum=65535),
     "prompt": _text("OpenID: prompt."),
     "query-userinfo": Boolean(description="OpenID: also ask for the userinfo.", optional=True, default=True),
@@ -126,7 +131,7 @@ FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "user_attr": _text("LDAP: attribute with the user's name."),
     "user_classes": _text("LDAP: object classes of users."),
     "username-claim": _text("OpenID: claim with the user's name."),
-    "verify": _flag("Verify the server's certificate."),
+    "verify": _flag("LDAP: verify the server's certificate, which is the default."),
 }
 _TYPED: Final[Mapping[str, Parameter]] = {
     key: type(declared)(description=declared.description, optional=True)
@@ -158,7 +163,9 @@ def _realm(ctx: Context, realm: str) -> dict[str, object]:
         text = b""
     may_change = Caller.of(ctx).may("/access/realm", "Realm.Allocate")
     typed = {
-        key: _typed(key, value) for key, value in found.options.items() if may_change or key != "client-key"
+        key: _typed(key, value)
+        for key, value in chosen_options(found).items()
+        if may_change or key != "client-key"
     }
     options = {key: value for key, value in typed.items() if value is not None}
     return {"type": found.type, **options, "digest": digest_of(text)}
@@ -183,21 +190,23 @@ def _create(
 ) -> None:
     options = {key: value for key, value in options.items() if value != ""}
     _refuse_missing(type, {*_REQUIRED.get(type, ())} - _named(options).keys())
-    _check_directory(ctx, realm, Realm(type), options, password or "", is_wanted=check_connection)
+    with failing("add auth server"):
+        new = _changed(Realm(type), options, is_new=True)
+    _check_directory(ctx, realm, new, options, password or "", is_wanted=check_connection)
     with failing("add auth server"), change_domains(ctx.settings) as (realms, _):
         if realm in realms:
             raise ChangeError(f"authentication domain '{realm}' already exists")
         if type not in _FOREIGN:
             raise ChangeError(f"realms of type '{type}' exist already and cannot be created")
         _refuse_taking_groups(directory_of(ctx.settings).users, realm, realms)
-        realms[realm] = Realm(type)
-        _set(realms, realm, options)
+        _set(realms, realm, new, options)
+        locked_out = adopt_users(ctx.settings, realm, new)
         write_bind_password(ctx.settings, realm, password or None)  # also drops that of an earlier realm
     record(ctx.settings, f"created realm '{realm}'", user=ctx.user)
-    if inherited := _users_of(directory_of(ctx.settings).users, realm):
+    if locked_out:
         warn_caller(
-            f"the users of an earlier realm '{realm}' ({len(inherited)}) have their permissions and API"
-            " tokens again: remove them with 'pveum user delete' if this is another provider"
+            f"the users of an earlier realm '{realm}' ({len(locked_out)}) are disabled: enable those who are"
+            " the same persons at this provider, and delete the others"
         )
 
 
@@ -228,8 +237,10 @@ def _update(
         password = ""
     if (stored := directory_of(ctx.settings).realms.get(realm)) is not None:
         _refuse_missing(stored.type, {*deleted} & stored.options.keys() - _named(options).keys())
-        kept = Realm(stored.type, {key: text for key, text in stored.options.items() if key not in deleted})
-        _check_directory(ctx, realm, kept, options, password, is_wanted=check_connection)
+        with failing("update auth server"):
+            new = _changed(stored, options, deleted)
+        _refuse_forwarding_secret(ctx, realm, stored, options, deleted, password)
+        _check_directory(ctx, realm, new, options, password, is_wanted=check_connection)
     with failing("update auth server"), change_domains(ctx.settings) as (realms, text):
         if realm not in realms:
             raise ChangeError(f"domain '{realm}' does not exist")
@@ -238,14 +249,13 @@ def _update(
         for key, name in zip(delete, deleted, strict=True):
             if name not in _CHANGEABLE:
                 raise ApiError(400, VERIFICATION_FAILED, {"delete": f"unknown option '{key}'"})
-            realms[realm].options.pop(name, None)
         if realm in BUILTIN and (foreign := sorted(_named(options).keys() & FOREIGN_OPTIONS.keys())):
             raise ApiError(
                 400,
                 VERIFICATION_FAILED,
                 {foreign[0]: f"not an option of realms of type '{realms[realm].type}'"},
             )
-        _set(realms, realm, options)
+        _set(realms, realm, _changed(realms[realm], options, deleted), options)
         if password is not None:
             write_bind_password(ctx.settings, realm, password or None)
     record(ctx.settings, f"changed realm '{realm}'", user=ctx.user)
@@ -257,23 +267,34 @@ def _delete(ctx: Context, realm: str) -> None:
             raise ChangeError(f"authentication domain '{realm}' does not exist")
         if realm in BUILTIN:
             raise ChangeError(f"realm '{realm}' is built in and cannot be deleted")
-        del realms[realm]
+        deleted = realms.pop(realm)
     with failing("delete auth server"):
-        # Otherwise they would be valid again in a new realm of this name.
-        with change_users(ctx.settings, write=False) as (config, _):
-            revoke_tickets(Cfs(ctx.settings), left := _users_of(config, realm))
+        disabled = disable_users(ctx.settings, realm, deleted)
         write_bind_password(ctx.settings, realm, None)
         forget_names(Cfs(ctx.settings), realm)
-    record(ctx.settings, f"deleted realm '{realm}'", user=ctx.user)
-    if left:
-        warn_caller(
-            f"the users of realm '{realm}' ({len(left)}) keep their API tokens and permissions, which work on"
-            " older nodes and in a new realm of this name: remove them with 'pveum user delete'"
-        )
+    text = f", and disabled its users ({len(disabled)})" if disabled else ""
+    record(ctx.settings, f"deleted realm '{realm}'{text}", user=ctx.user)
 
 
-def _users_of(config: UserConfig, realm: str) -> list[str]:
-    return [name for name in config.users if name.endswith(f"@{realm}")]
+def _refuse_forwarding_secret(
+    ctx: Context,
+    name: str,
+    stored: Realm,
+    options: Mapping[str, object],
+    deleted: Collection[str],
+    password: str | None,
+) -> None:
+    """A stored secret is sent only to the servers for which it was entered."""
+    given = _named(options)
+    if stored.type == "openid":
+        secret, keys = "client-key", ["issuer-url"]
+        is_kept = secret in stored.options and secret not in (*given, *deleted)
+    else:
+        secret, keys = "password", [*SERVER_KEYS]
+        is_kept = password is None and bool(read_bind_password(ctx.settings, name))
+    known = {server_of(stored.options.get(key, "")) for key in keys}
+    if is_kept and {server_of(str(given[key])) for key in keys if key in given} - known:
+        raise ApiError(400, VERIFICATION_FAILED, {secret: ENTER_AGAIN})
 
 
 def _refuse_missing(kind: str, absent: set[str]) -> None:
@@ -295,6 +316,9 @@ def _check_directory(
     """Try the new settings before they are saved, and without a lock. ``password`` None: the stored one."""
     if password and {"\r", "\n"} & {*password}:
         raise ApiError(400, VERIFICATION_FAILED, {"password": "must be one line"})
+    if "tfa" in options and realm.type == "openid":
+        text = "an OpenID login asks for none: require a second factor at the provider, with 'acr-values'"
+        raise ApiError(400, VERIFICATION_FAILED, {"tfa": text})
     _check_servers(name, realm, options)
     if realm.type not in LDAP_TYPES:
         if password or is_wanted:
@@ -303,40 +327,43 @@ def _check_directory(
     elif is_wanted:
         from quorate.access.ldap.directory import check_connection
 
-        with failing("check the connection"):
-            _store({name: realm}, name, options)
         with raising(lambda text: ApiError(500, f"nothing was saved: {text}"), LdapError):
             known = read_bind_password(ctx.settings, name) if password is None else password
             check_connection(LdapRealm(name, realm), known)
 
 
 def _check_servers(name: str, realm: Realm, options: Mapping[str, object]) -> None:
-    changed = deepcopy(realm)
-    _store({name: changed}, name, {key: options[key] for key in ("mode", "secure") if key in options})
     servers = {key: str(options[key]).strip() for key in SERVER_KEYS if key in options}
-    if wrong := [key for key, text in servers.items() if not is_acceptable(LdapRealm(name, changed), text)]:
+    if wrong := [key for key, text in servers.items() if not is_acceptable(LdapRealm(name, realm), text)]:
         raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(wrong, ONLY_ADDRESS))
 
 
-def _store(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> None:
-    given = _named(options)
-    if given.get("default"):
-        for realm in realms.values():
-            realm.options.pop("default", None)
-    for key, value in given.items():
+def _changed(
+    old: Realm, options: Mapping[str, object], deleted: Collection[str] = (), *, is_new: bool = False
+) -> Realm:
+    """Return the realm after a request. One of an older version goes on negotiating its encryption."""
+    chosen = {key: text for key, text in chosen_options(old).items() if key not in deleted}
+    for key, value in _named(options).items():
         if isinstance(value, dict):
             text = TFA.print(value)
         else:
             text = str(int(value)) if isinstance(value, bool) else str(value)
         if text.splitlines() != [text]:
             raise ChangeError(f"option '{key}' must be one line")
-        realms[name].options[key] = text
+        chosen[key] = text
+    new, undecided = replace(old, options=chosen), {} if is_new else secure_defaults(old)
+    return with_implied(
+        new, {key: text for key, text in secure_defaults(new).items() if key not in undecided}
+    )
 
 
-def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> None:
-    """Store the options, and warn about those that will not work."""
-    _store(realms, name, options)
+def _set(realms: dict[str, Realm], name: str, new: Realm, options: Mapping[str, object]) -> None:
+    """Store the realm, and warn about those of ``options`` that will not work."""
     given = _named(options)
+    if given.get("default"):
+        for realm in realms.values():
+            realm.options.pop("default", None)
+    realms[name] = new
     for text in LdapRealm(name, realms[name]).ignored_attributes if "sync_attributes" in given else ():
         warn_caller(text)
     if "allow-unverified-email" in given and realms[name].options.get("username-claim") != "email":
@@ -344,8 +371,6 @@ def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> 
     issuer = str(given.get("issuer-url", "")).strip().lower()
     if issuer and (not issuer.startswith(("https://", "http://")) or "/.well-known/" in issuer):
         warn_caller("logins will fail: 'issuer-url' must start with https://, and end before '/.well-known'")
-    if "tfa" in given and realms[name].type == "openid":
-        warn_caller("'tfa' has no effect on an OpenID realm: require a second factor at its provider")
 
 
 def _named(options: Mapping[str, object]) -> dict[str, object]:
@@ -432,7 +457,7 @@ OPERATIONS: Final = [
         method="DELETE",
         path="/access/domains/{realm}",
         name="delete_domain",
-        description="Delete a realm. Its users are kept, but their tickets and API tokens stop working.",
+        description="Delete a realm. Its users are disabled until it returns with the same provider.",
         handler=_delete,
         parameters={"realm": REALM},
         permission=ALLOCATE_REALM,
