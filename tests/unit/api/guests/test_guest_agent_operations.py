@@ -14,6 +14,7 @@ from quorate.api.operations.nodes.qemu import agent as operations
 from quorate.base.settings import Settings
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.agent.channel import AgentChannel
+from quorate.guests.qemu.agent.guest_agent import run_command
 from quorate.guests.qemu.agent.protocol import AgentSilentError, AgentUnreachableError
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.schema import ApiError
@@ -154,6 +155,16 @@ def test_channel_without_an_agent_times_out(api):
                 AgentChannel(api.settings, 100, connect_seconds=0.1),
             ):
                 pass
+
+
+def test_freeze_that_times_out_is_followed_by_a_thaw(api):
+    with (
+        scripted_guest(api, [], []) as commands,
+        AgentChannel(api.settings, 100) as agent,
+        pytest.raises(AgentSilentError, match="a thaw follows it"),
+    ):
+        run_command(agent, "fsfreeze-freeze", max_seconds=0.1)
+    assert commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
 
 
 def test_unanswered_freeze_says_how_to_thaw(api):

@@ -62,9 +62,13 @@ class AgentChannel:
         *,
         seconds: float = RESPONSE_SECONDS,
         max_bytes: int = MAX_RESPONSE_BYTES,
+        undo: str = "",
     ) -> object:
-        """Run a command and return its result. Raises AgentError."""
-        return self._exchange(command, encode_command(command, arguments), seconds, max_bytes)
+        """Run a command and return its result. Raises AgentError.
+
+        ``undo``: a command to queue if there is no response in time. The agent works in order.
+        """
+        return self._exchange(command, encode_command(command, arguments), seconds, max_bytes, undo)
 
     def execute_without_result(self, command: str, *, seconds: float = RESPONSE_SECONDS) -> None:
         """Run a command that the agent answers only if it fails, such as a shutdown. Raises AgentError.
@@ -82,7 +86,9 @@ class AgentChannel:
                 self._exchange("guest-ping", b"", seconds, MAX_RESPONSE_BYTES)
             raise
 
-    def _exchange(self, command: str, request: bytes, seconds: float, max_bytes: int) -> object:
+    def _exchange(
+        self, command: str, request: bytes, seconds: float, max_bytes: int, undo: str = ""
+    ) -> object:
         connection = self._socket or self._connect()
         deadline, searched = time.monotonic() + seconds, 0
         try:
@@ -93,6 +99,9 @@ class AgentChannel:
                     raise InvalidResponseError(self.vmid, command, f"it is longer than {max_bytes} bytes")
                 self._buffer += _receive(connection, deadline)
         except OSError as err:
+            if undo:
+                with contextlib.suppress(OSError):
+                    _send(connection, encode_command(undo), time.monotonic() + RETRY_SECONDS)
             self._close()  # the next handshake discards a late response
             raise AgentSilentError(
                 f"the guest agent of VM {self.vmid} did not respond to '{command.removeprefix('guest-')}':"

@@ -91,12 +91,16 @@ def run_command(agent: AgentChannel, name: str, *, max_seconds: float | None = N
         agent.execute_without_result(f"guest-{name}")
         return {}
     seconds = SLOW_COMMANDS.get(name, RESPONSE_SECONDS)
+    # A caller whose freeze has failed does not thaw, and the guest would hang once the freeze completes
+    undo = "guest-fsfreeze-thaw" if name == "fsfreeze-freeze" else ""
     try:
-        return agent.execute(f"guest-{name}", seconds=min(seconds, max_seconds or seconds))
+        return agent.execute(f"guest-{name}", seconds=min(seconds, max_seconds or seconds), undo=undo)
     except AgentSilentError as err:
-        if name != "fsfreeze-freeze":
+        if not undo:
             raise
-        raise AgentSilentError(f"{err}: undo it with 'qm guest cmd {agent.vmid} fsfreeze-thaw'") from err
+        raise AgentSilentError(
+            f"{err}, so a thaw follows it. If the guest hangs, run 'qm guest cmd {agent.vmid} fsfreeze-thaw'"
+        ) from err
 
 
 def start_process(agent: AgentChannel, argv: Sequence[str], stdin: bytes = b"") -> int:
