@@ -627,7 +627,8 @@ class Storages:
         """Yield the name from which ``qemu-img`` copies a source, its format and size, its options, and the
         sandbox in which it must do so.
 
-        ``verify``: also read the metadata of a foreign image, to refuse a truncated one.
+        ``verify``: also read the metadata of a foreign image, to refuse a truncated one, and compare a
+        disk in an OVA with its checksum.
         """
         internal = ["-l", f"snapshot.name={snapshot}"] if snapshot else []
         if source.startswith("/"):
@@ -657,6 +658,10 @@ class Storages:
             member = find_member(stable, path.name, source.rpartition("/")[0]) if in_archive else None
             if member is not None:
                 form = member_format(stable, member, path.name)
+                if verify:
+                    from quorate.storage.content.manifest import verify_member  # few commands need it
+
+                    verify_member(stable, path.name, source.rpartition("/")[0])
             with foreign_image(stable, form, source, member) as image:
                 if verify:
                     image.check_complete()

@@ -1,6 +1,7 @@
 """Appliances as OVF and OVA files become VMs, with the real qemu-img."""
 
 import gzip
+import hashlib
 import json
 import random
 import struct
@@ -153,3 +154,29 @@ def test_mutated_archives_are_refused_or_list_ranges_within_the_file(tmp_path):
         except StorageError:
             continue
         assert all(0 <= offset <= offset + size <= len(data) for offset, size in members.values())
+
+
+@pytest.mark.parametrize("line", ["SHA1({})= {}\n", "SHA256 ({}) = {}\r\n", "SHA512({})= {}\n\n"])
+@pytest.mark.parametrize("changed", [None, "a.ovf", "a.raw", "a.mf"])
+def test_files_must_match_the_manifest(api, tmp_path, line, changed):
+    files = {"a.ovf": VMWARE.replace(DISK, "a.raw").encode(), "a.raw": DATA}
+    algorithm = line.partition("(")[0].strip()
+    lines = (line.format(name, hashlib.new(algorithm, data).hexdigest()) for name, data in files.items())
+    files["a.mf"] = "".join(lines).encode()
+    if changed:
+        files[changed] = files[changed][:-1] + b"?"
+    for name, data in files.items():
+        (tmp_path / name).write_bytes(data)
+    volume = store(api, "a.ova", archive(*files.items()))
+    for vmid, source in ((101, volume), (102, str(tmp_path / "a.ovf"))):
+        if changed:
+            with pytest.raises(GuestError, match="the manifest of"):
+                import_appliance(host_of(api), vmid, source, "disks")
+            assert disks(api) == []
+        else:
+            import_appliance(host_of(api), vmid, source, "disks")
+            assert content(api, vmid) == DATA
+    if changed == "a.raw":
+        assert "checksum" in refusal(
+            api, "POST", NEW, vmid="103", scsi0=f"disks:0,import-from={volume}/a.raw"
+        )

@@ -16,6 +16,7 @@ from quorate.guests.qemu.importing.ovf import Appliance, OvfError, parse_ovf
 from quorate.guests.qemu.importing.xml_tree import MAX_BYTES
 from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
+from quorate.storage.content.manifest import verify_beside, verify_member
 from quorate.storage.content.ova import Member, list_members
 from quorate.storage.images import pinned
 from quorate.storage.storages import Storages
@@ -43,6 +44,9 @@ def read_appliance(path: Path, name: str) -> Appliance:
             if len(descriptors) != 1:
                 raise GuestError(f"'{name}' contains {len(descriptors)} OVF descriptors instead of one")
             part, exists = members[descriptors[0]], members.__contains__
+            verify_member(stable, descriptors[0], name)
+        else:
+            verify_beside(path, path.name, name)
         try:
             with stable.open("rb") as file:
                 file.seek(part.offset)
@@ -79,13 +83,16 @@ def locate(host: Host, source: str) -> Path:
 
 def import_appliance(host: Host, vmid: int, source: str, storage: str, form: str | None = None) -> None:
     """Create a VM with the appliance's CPUs, memory and disks. After an error, nothing is left."""
-    appliance = read_appliance(locate(host, source), source)
+    appliance = read_appliance(path := locate(host, source), source)
     values, requests = dict(appliance.options), {}
     for key, disk in appliance.disks.items():
         gib = 0 if disk.file is not None else (disk.size or 0) / (1 << 30)
         drive = Drive(f"{storage}:{gib:.10f}").with_options(format=form)
         values[key] = drive.to_text()
         if disk.file is not None:
+            if not is_archive(path):  # the copy verifies a disk in an archive
+                with failing():
+                    verify_beside(path, disk.file, source)
             requests[key] = drive.with_options(**{IMPORT_FROM: disk_source(source, disk.file)})
     creation.create(host, vmid, values, imports=partial(imported, host, vmid, requests=requests))
     for notice in appliance.notices:
