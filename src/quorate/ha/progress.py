@@ -64,7 +64,8 @@ def resource_settled(
     if service.state == "error" and resource.state != "disabled":
         return Progress("failed", text)
     if resource.state != "started" and _is_slow_to_stop(seen, service) and service.cmd != ("stop", "0"):
-        return Progress("failed", text)
+        reason = seen.agents[service.node].waiting[service.uid]  # the master repeats it only later, or never
+        return Progress("failed", f"{sid}: still running on {service.node} ({reason})")
     if resource.state == "started" and not stop:
         settled = service.state == "started" and service.running
     else:

@@ -39,6 +39,11 @@ _because(
 # -- VM operations --------------------------------------------------------------------------------------
 
 _because(
+    "a guest that is slow to shut down is only killed on request",
+    "POST /cluster/bulk-action/guest/shutdown: force-stop: default",
+    "POST /nodes/{node}/stopall: force-stop: default",
+)
+_because(
     "every wait is bounded, here by one day",
     *(
         f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{action}: timeout: maximum"
