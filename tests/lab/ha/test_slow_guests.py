@@ -1,17 +1,17 @@
-"""A managed VM that ignores its power button is only killed on request."""
+"""A VM that ignores its power button is only killed on request."""
 
 from lab import wait_for
 from lab.cluster import wait_writable
 
 
-def test_managed_vm_is_killed_only_on_request(new_lab, allow_warnings):
+def test_slow_vm_is_killed_only_on_request(new_lab, allow_warnings):
     allow_warnings(r"end task UPID:\S*:qm(shutdown|reboot):100:")
     allow_warnings(r"service 'vm:100': .*HA keeps waiting for its shutdown")
     (node,) = new_lab(nodes=1).nodes
 
     def sh(script, *, fails=False):
         result = node.run(["sh", "-ec", script], timeout=180, check=False)
-        assert bool(result.status) == fails, result.stdout + result.stderr
+        assert bool(result.returncode) == fails, result.stdout + result.stderr
         return result.stdout + result.stderr
 
     def start():
@@ -25,7 +25,13 @@ def test_managed_vm_is_killed_only_on_request(new_lab, allow_warnings):
 
     pid = "pgrep --pidfile /run/qemu-server/100.pid"
     wait_writable(node)
-    sh("qm create 100 --memory 32 --kvm 0 --vga none --startup down=2; ha-manager add 100 --state stopped")
+    sh("qm create 100 --memory 32 --kvm 0 --vga none --startup down=2; qm start 100")
+    before = sh(pid)
+    assert "started again" in sh("qm reboot 100", fails=True)
+    sh(f"kill {before}")  # its shutdown ends late
+    wait_for(lambda: sh(f"{pid} || true") not in ("", before), timeout=90, period=1, what="the restart")
+
+    sh("ha-manager add 100")
     before = start()
     assert "got timeout" in sh("qm shutdown 100", fails=True)
     assert "state started" in sh("ha-manager config")

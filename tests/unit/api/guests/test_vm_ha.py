@@ -350,15 +350,3 @@ def test_stopall_leaves_a_managed_vm_to_ha_until_the_last_pass(cluster, monkeypa
     power = LocalPower(cluster.host, "root@pam", ignore_ha=ignore_ha)
     stop_guests(cluster.host, power, only=only, ignore_ha=ignore_ha, workers=1, timeout=9, force=True)
     assert [kind for kind, _ in cluster.tasks] == tasks
-
-
-@pytest.mark.parametrize(("state", "sequel"), [("started", "HA starts it again"), ("ignored", "stays off")])
-def test_reboot_that_times_out_says_whether_ha_starts_the_guest(cluster, monkeypatch, state, sequel):
-    def time_out(*_, **__):
-        raise control.ShutdownPendingError("got timeout")
-
-    cluster.write("resources.cfg", f"vm: 100\n\tstate {state}\n")
-    monkeypatch.setattr(control, "running_pid", lambda *_: 1)
-    monkeypatch.setattr(control, "shut_down", time_out)
-    with pytest.raises(GuestError, match=sequel):
-        control.reboot(cluster.host, 100)

@@ -14,7 +14,7 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import config_lock
-from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run import control, late_restart
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError
@@ -315,17 +315,22 @@ def test_what_does_not_run_cannot_be_reset(api: Api) -> None:
         assert refusal(api, "POST", f"{ONE}/status/{name}") == "VM 100 not running"
 
 
-def test_who_reboots_a_slow_guest_hears_that_it_may_stay_off(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def wait_in_vain(*_: object, **__: object) -> None:
+@pytest.mark.parametrize("sequel", ["none", "shutdown", "hour"])
+def test_slow_guest_is_started_again_after_its_reboot_has_failed(api, monkeypatch, sequel):
+    def wait_in_vain(*_, **__):
         raise control.ShutdownPendingError("VM quit/powerdown failed - got timeout")
 
     create(api)
     monkeypatch.setattr(control, "running_pid", lambda *_: 1)
-    monkeypatch.setattr(control, "shut_down", wait_in_vain)
-    told = refusal(api, "POST", f"{ONE}/status/reboot")
-    assert told.endswith("got timeout. If the guest still shuts down, it stays off: start it then")
+    monkeypatch.setattr(control, "_power_down", wait_in_vain)
+    if sequel == "hour":
+        monkeypatch.setattr(late_restart, "WATCH_SECONDS", 0)
+    assert refusal(api, "POST", f"{ONE}/status/reboot").endswith("it is started again")
+    host = Host(settings=api.settings, node="n1")
+    if sequel == "shutdown":
+        with pytest.raises(control.ShutdownPendingError):
+            control.shut_down(host, 100)
+    assert [control.clean_up(host, 100), control.clean_up(host, 100)] == [sequel == "none", False]
 
 
 def test_a_vm_with_uefi_has_a_disk_for_its_settings(api: Api, tmp_path: Path) -> None:

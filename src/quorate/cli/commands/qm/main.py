@@ -6,6 +6,7 @@ and the commands that print in a form of their own.
 
 from __future__ import annotations
 
+import sys
 import syslog
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -33,11 +34,14 @@ from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTre
 from quorate.cli.framework.operation_commands import Entry, by_name, operation_command
 from quorate.cli.framework.program import run_command_line
 from quorate.cli.framework.root_commands import run_tree, tree_with_help
+from quorate.cli.framework.taskoutput import follow
+from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu.config import reconfigure
 from quorate.guests.qemu.hotplug.live import reconcile_vm
 from quorate.guests.qemu.qmp.monitor import MonitorError, ask
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.schema import Boolean, Integer, String
 
@@ -165,7 +169,11 @@ def _stop_nbd(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _clean_up(settings: Settings, params: dict[str, Any]) -> int:
-    control.clean_up(Host(settings=settings), int(params["vmid"]))
+    host, vmid = Host(settings=settings), int(params["vmid"])
+    if control.clean_up(host, vmid) and find_managed(host, "qemu", vmid) is None:
+        return follow(
+            actions.start_task(host, vmid), settings, sys.stdout
+        )  # the task would end with this unit
     return 0
 
 

@@ -87,7 +87,7 @@ class ColdVm:
 
     def shut_down(self, seconds: int | None) -> None:
         """It is never killed."""
-        control.shut_down(self.host, self.vmid, seconds=seconds, skiplock=True)
+        control.shut_down(self.host, self.vmid, seconds=seconds, skiplock=True, restart_if_late=True)
 
     def start(self) -> None:
         control.start(self.host, self.vmid)

@@ -20,7 +20,6 @@ from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.config.sizing import mistakes
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.managed import find_managed
 from quorate.guests.core.replicas.starting import before_start
 from quorate.guests.core.startup import StartupError, parse_startup
 from quorate.guests.qemu.cloudinit import cloud_drive
@@ -33,7 +32,7 @@ from quorate.guests.qemu.config.configuration import (
 )
 from quorate.guests.qemu.disks.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
-from quorate.guests.qemu.run import hooks
+from quorate.guests.qemu.run import hooks, late_restart
 from quorate.guests.qemu.run.announce import announce
 from quorate.guests.qemu.run.check import plan_start
 from quorate.guests.qemu.run.command import agent_enabled
@@ -106,6 +105,7 @@ def start(
             raise GuestError("you can't start a vm if it's a template")
         if running_pid(host.settings, vmid) is not None:
             raise GuestError(f"VM {vmid} already running")
+        late_restart.withdraw(host, vmid)
         require_stopped_elsewhere(host, vmid)
         for mistake in mistakes(file, f"{vmid}.conf"):
             host.out.warning(mistake)
@@ -238,9 +238,18 @@ def stop(
 
 
 def shut_down(
-    host: Host, vmid: int, *, seconds: int | None = None, force: bool = False, skiplock: bool = False
+    host: Host,
+    vmid: int,
+    *,
+    seconds: int | None = None,
+    force: bool = False,
+    skiplock: bool = False,
+    restart_if_late: bool = False,
 ) -> None:
-    """Shut the guest down. ``seconds``: the timeout, by default from ``startup``; ``force``: then stop it."""
+    """Shut the guest down. ``seconds``: the timeout, by default from ``startup``; ``force``: then stop it.
+
+    ``restart_if_late``: start the VM again if it powers off after the timeout.
+    """
     with config_lock(host, vmid):
         pid = running_pid(host.settings, vmid)
         if pid is None:
@@ -249,7 +258,14 @@ def shut_down(
         if not skiplock:
             check_lock(file)
         hooks.pre_stop(host, vmid, file.current.values)
-        _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
+        late_restart.withdraw(host, vmid)
+        try:
+            _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
+        except ShutdownPendingError as err:
+            if not restart_if_late:
+                raise
+            late_restart.request(host, vmid)
+            raise ShutdownPendingError(f"{err}. If the guest still shuts down, it is started again") from err
         after_exit(host, vmid)
 
 
@@ -290,13 +306,7 @@ def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
 def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
     """Shut the guest down and start it again, with its pending changes."""
     _require_running(host, vmid)
-    try:
-        shut_down(host, vmid, seconds=seconds)
-    except ShutdownPendingError as err:
-        managed = find_managed(host, "qemu", vmid)
-        is_restarted = managed is not None and managed.state == "started" and managed.problem is None
-        sequel = "HA starts it again" if is_restarted else "it stays off: start it then"
-        raise GuestError(f"{err}. If the guest still shuts down, {sequel}") from err
+    shut_down(host, vmid, seconds=seconds, restart_if_late=True)
     start(host, vmid)
 
 

@@ -26,7 +26,10 @@ CONFINED: Final = "confined"
 """Suffix of a confined VM's directory."""
 UNCONFINED: Final = "unconfined"
 """Suffix of the file that says why a VM runs as root."""
+LATE_RESTART: Final = "late-restart"
+"""Suffix of the file of `late_restart`."""
 _ENDED: Final = (
+    LATE_RESTART,
     "backup-bitmaps",
     "mon",
     "qmp",

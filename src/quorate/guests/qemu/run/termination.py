@@ -16,6 +16,7 @@ from quorate.guests.qemu.config.changes import apply_pending
 from quorate.guests.qemu.config.configuration import config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.disks.volumes import free_volumes
 from quorate.guests.qemu.qmp.monitor import MonitorError, ask, state_of
+from quorate.guests.qemu.run import late_restart
 from quorate.guests.qemu.run.announce import announce
 from quorate.guests.qemu.run.release import release_node
 from quorate.guests.qemu.run.running_guests import tell
@@ -54,23 +55,30 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     release_node(host, vmid)
 
 
-def clean_up(host: Host, vmid: int) -> None:
-    """Wait for the VM's process to exit, then release its resources and apply its pending changes."""
-    if has_bitmaps(host.settings, vmid):
-        _end_if_powered_off(host, vmid)
+def clean_up(host: Host, vmid: int) -> bool:
+    """Wait for the VM's process to exit, then release its resources and apply its pending changes.
+
+    Returns whether a `late_restart` is due.
+    """
+    restarts = has_bitmaps(host.settings, vmid) and _end_if_powered_off(host, vmid)
     if (pid := running_pid(host.settings, vmid)) is not None:
         wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
     with config_lock(host, vmid):
         if running_pid(host.settings, vmid) is not None:
             raise GuestError(f"VM {vmid} still running")
+        restarts = restarts or late_restart.is_due(host, vmid)
         after_exit(host, vmid)
+    return restarts
 
 
-def _end_if_powered_off(host: Host, vmid: int) -> None:
-    """qmeventd leaves a QEMU with dirty bitmaps to us, since they must be saved first."""
+def _end_if_powered_off(host: Host, vmid: int) -> bool:
+    """qmeventd leaves a QEMU with dirty bitmaps to us, which must be saved. Returns as `clean_up` does."""
     with config_lock(host, vmid), suppress(MonitorError):
         if running_pid(host.settings, vmid) is not None and state_of(host.settings, vmid) == "shutdown":
+            restarts = late_restart.is_due(host, vmid)
             end_process(host, vmid)
+            return restarts
+    return False
 
 
 def kill_process(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:
