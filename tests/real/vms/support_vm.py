@@ -19,11 +19,12 @@ from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api
-from tests.support.private_mounts import mount, private_mounts
+from tests.support.private_mounts import MS_REC, mount, private_mounts
 
 VMID = 100
 PATH = f"/nodes/n1/qemu/{VMID}"
 SECONDS = 60
+MS_SHARED = 1 << 20
 TRACE = Path("/run/run-states.log")
 """QEMU logs every change of its run state here."""
 
@@ -159,6 +160,8 @@ def vm(api, monkeypatch):
     monkeypatch.setattr(control, "require_stopped_elsewhere", lambda *_: None)
     monkeypatch.setattr(control, "POLL_SECONDS", 0.05)
     with private_mounts(), contextlib.ExitStack() as stack:
+        # As systemd has it: what is unmounted here must also go in the namespace of a confined QEMU
+        mount("none", Path("/"), flags=MS_REC | MS_SHARED)
         mount("none", Path("/run"), "tmpfs")
         for name in ("disks", "spare", "var"):
             settings.at(f"/{name}").mkdir(exist_ok=True)

@@ -168,7 +168,7 @@ def test_first_image_of_a_vm_that_started_without_one_is_locked(vm, qemu_release
 
 def test_modules_that_an_update_has_saved_can_be_loaded(vm):
     """Where /run is noexec, the package mounts the directory on itself, and then allows execution."""
-    subprocess.run(["sh", "-ec", "mount --make-shared /run; mount -o remount,noexec /run"], check=True)
+    subprocess.run(["mount", "-o", "remount,noexec", "/run"], check=True)
     vm.enter("prelaunch")
     script = """mkdir -m 755 /run/qemu/old; cd /run/qemu; touch old/block-rbd.so
     mount --bind old old; mount -o remount,bind,exec old"""
