@@ -20,8 +20,11 @@ from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
 from quorate.config.storage import FILE, KINDS, Storage, declared_keys, read_storages
 from quorate.node.host import Host
+from quorate.storage.backends.files.mount_points import missing_mount
+from quorate.storage.identity import own_mount
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 DEFAULT_MAX_PROTECTED: Final = 5
 """Per guest, for callers without Datastore.Allocate, on a storage without ``max-protected-backups``."""
@@ -51,8 +54,12 @@ def open_target(host: Host, options: Options) -> Target:
     if options["tmpdir"] is not None:
         _existing_directory("tmpdir", options["tmpdir"])
     if options["storage"] is not None:
-        return open_storage(host, options["storage"])
-    return Target(None if options["stdout"] else _existing_directory("dumpdir", options["dumpdir"]))
+        target = open_storage(host, options["storage"])
+    else:
+        target = Target(None if options["stdout"] else _existing_directory("dumpdir", options["dumpdir"]))
+    if target.directory is not None:
+        _check_mounted(host, target.directory)
+    return target
 
 
 def open_storage(host: Host, name: str) -> Target:
@@ -116,6 +123,23 @@ def retention_warnings(host: Host, name: str) -> tuple[str, ...]:
     ]
     problems += filter(None, [duplicate_sections(file).get(name)])
     return tuple(f"{FILE}, {problem}; the storage's rules prune nothing" for problem in problems)
+
+
+def _check_mounted(host: Host, directory: BackupDirectory) -> None:
+    """A storage's activation checks only its top directory, and a ``dumpdir`` has none."""
+
+    def check() -> str | None:
+        try:
+            if (name := directory.storage) is not None:
+                if traits_of((storage := Storages(host).storage(name)).kind).is_share:
+                    return None
+                own_mount.verify_backup_directory(host, name, storage)
+            return missing_mount(host, directory.path)
+        except StorageError as err:
+            return str(err)
+
+    if problem := directory.guarded(f"open '{directory.path}'", check):
+        raise BackupError(problem)
 
 
 def _existing_directory(option: str, path: str) -> BackupDirectory:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -22,6 +23,7 @@ from quorate.storage.backends.files.write_probe import holds_disks
 from quorate.storage.identity import records
 from quorate.storage.names import StorageError
 from quorate.storage.usage import parse_mounts, read_mounts
+from quorate.storage.volumes import place_of
 
 ROOT: Final = "/"
 
@@ -51,7 +53,21 @@ def verify(host: Host, name: str, storage: Storage) -> Mount | None:
     return Mount(present) if is_new else None
 
 
+def verify_backup_directory(host: Host, name: str, storage: Storage) -> None:
+    """Verify and record a mount at the backup directory. Without that mount, the disks stay usable."""
+    directory = _backup_directory(storage)
+    known = read(host.settings, host.node, name + records.BACKUP_SUFFIX, directory)
+    present = _present(host.settings, directory)
+    if known is not None and Path(present) in Path(known.point).parents:
+        raise _refusal(name, describe_missing(name, known))
+    if present != (known.point if known else _present(host.settings, storage)):
+        with suppress(StorageError):  # without quorum
+            write(host, name + records.BACKUP_SUFFIX, directory, Mount(present))
+
+
 def accept(host: Host, name: str, storage: Storage) -> None:
+    with raising(StorageError, CfsError):
+        host.cfs.remove(records.mount_path(host.node, name + records.BACKUP_SUFFIX))
     write(host, name, storage, Mount(_present(host.settings, storage), is_accepted=True))
 
 
@@ -78,6 +94,10 @@ def describe_missing(name: str, mount: Mount) -> str:
         f"'{mount.point}' is not mounted, so files would go to the file system below it: mount it."
         f" If the mount was removed on purpose, run 'pvesm accept {name}'"
     )
+
+
+def _backup_directory(storage: Storage) -> Storage:
+    return replace(storage, options={"path": str(place_of(storage, "backup"))})
 
 
 def _present(settings: Settings, storage: Storage) -> str:
