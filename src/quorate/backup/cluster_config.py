@@ -1,7 +1,7 @@
 """Saves the cluster's own configuration with a job, in the format of ``pmxcfs-backup``.
 
-The dump has the cluster's private keys and password hashes. It goes into a private subdirectory, where no
-volume ID reaches it, so the API can neither list, read nor restore it.
+The dump has the cluster's private keys and password hashes, so it is encrypted. It goes into a private
+subdirectory, where no volume ID reaches it, so the API can neither list, read nor restore it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from quorate.backup import sources
+from quorate.backup import config_key, sources
 from quorate.backup.archives.directory import PARTIAL, BackupDirectory, checksum_line
 from quorate.backup.archives.origin import CLUSTER_FILE, Stamp, cluster_id, read_stamps
 from quorate.backup.archives.writing import open_sink
@@ -29,6 +29,7 @@ from quorate.storage.transfer.flushing import flush_directory
 
 DIRECTORY: Final = "cluster-config"
 """In the target's directory; each node has a subdirectory."""
+CHUNK: Final = 1 << 20
 ABANDONED_AFTER: Final = 86400
 """Seconds; a dump takes minutes at most. A newer one may be in progress on another host of the same name."""
 
@@ -46,6 +47,8 @@ def back_up(context: RunContext, outcome: Outcome) -> None:
             name, outcome.size = _save(context, directory := _private_directory(context), int(started))
             outcome.archive = str(directory.path / name)
         context.log.info(f"saved '{outcome.archive}' ({format_size(outcome.size)})")
+        if outcome.archive.endswith(backups.ENCRYPTED) and config_key.is_unconfirmed(context.host.cfs):
+            context.log.info("it is encrypted: store the output of 'pmxcfs-backup recovery-sheet' elsewhere")
         if directory is not None and context.options["remove"]:
             _prune(context, directory, name)
         outcome.error = None
@@ -61,16 +64,12 @@ def _private_directory(context: RunContext) -> BackupDirectory:
         raise BackupError("it cannot be written to standard output")
     path = target.path / DIRECTORY / context.host.node
 
-    def create() -> int:
+    def create() -> None:
         for directory in (path.parent, path):
             directory.mkdir(mode=0o700, exist_ok=True)
             flush_directory(directory.parent)
-        return path.stat().st_mode
 
-    if target.guarded(f"create '{path}'", create) & 0o077:
-        context.log.warning(
-            f"'{path}' has the cluster's keys, but its mode lets other users in: restrict access"
-        )
+    target.guarded(f"create '{path}'", create)
     return BackupDirectory(path)
 
 
@@ -80,24 +79,26 @@ def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[st
         if started and name.endswith(PARTIAL) and int(started[1]) < now - ABANDONED_AFTER:
             directory.remove_leftovers(started[0])
     taken, stamp = _times(directory), Stamp(cluster_id(context.host.cfs))
-    while f"{backups.PREFIX}{now}{backups.SUFFIX}" in taken:
+    while f"{backups.PREFIX}{now}{backups.SUFFIX}{backups.ENCRYPTED}" in taken:
         now += 1
+    config_key.ensure_key(context.host.cfs)  # a restored configuration keeps its key
     # Dumped and verified locally, so that a slow target cannot keep the database open
     with tempfile.TemporaryDirectory(prefix="vzdump-") as scratch:
         dump = backups.create(context.host.settings.database, Path(scratch), now)
-        unfinished = directory.path / f"{dump.name}.{secrets.token_hex(4)}{PARTIAL}"
-        try:
-            with open_sink(unfinished, mode=0o600) as sink, dump.open("rb") as file:
-                while data := file.read(1 << 20):
-                    sink.write([data])
-                written = sink.finish()
-        except BackupError:
-            directory.has_stalled = True  # it may have stalled, so use the short timeout
-            directory.discard(unfinished)
-            raise
-    checksum = checksum_line(dump.name, written.sha256) + stamp.to_bytes()
-    directory.publish(unfinished, dump.name, {CHECKSUM: checksum})
-    return dump.name, written.size
+        content = config_key.encrypt(context.host.cfs, context.host.settings, dump.read_bytes())
+    name = dump.name + backups.ENCRYPTED
+    unfinished = directory.path / f"{name}.{secrets.token_hex(4)}{PARTIAL}"
+    try:
+        with open_sink(unfinished, mode=0o600) as sink:
+            for offset in range(0, len(content), CHUNK):
+                sink.write([content[offset : offset + CHUNK]])
+            written = sink.finish()
+    except BackupError:
+        directory.has_stalled = True  # it may have stalled, so use the short timeout
+        directory.discard(unfinished)
+        raise
+    directory.publish(unfinished, name, {CHECKSUM: checksum_line(name, written.sha256) + stamp.to_bytes()})
+    return name, written.size
 
 
 def _prune(context: RunContext, directory: BackupDirectory, newest: str) -> None:

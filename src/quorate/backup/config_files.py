@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from quorate.backup.config_key import MAGIC
 from quorate.backup.errors import BackupError
 from quorate.backup.interface import ConfigDump, Repository
 from quorate.base.errors import raising
@@ -29,6 +30,8 @@ def fetch_dumps(store: Repository, directory: Path, count: int) -> Iterator[Path
                 r"[^\w-]", "_", f"{node}-{cluster[:8]}" if has_several_clusters else node
             )
             for dump in history[-count:]:
-                with files.new_private(place, backups.PREFIX, dump.time, backups.SUFFIX) as new:
-                    new.file.write(dump.read())
+                content = dump.read()
+                suffix = backups.SUFFIX + backups.ENCRYPTED * content.startswith(MAGIC)
+                with files.new_private(place, backups.PREFIX, dump.time, suffix) as new:
+                    new.file.write(content)
                 yield new.path

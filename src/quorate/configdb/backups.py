@@ -16,6 +16,8 @@ from quorate.configdb.usage_check import UnsafeReadError, require_safe_read
 
 PREFIX: Final = "config-"
 SUFFIX: Final = ".sql.gz"
+ENCRYPTED: Final = ".enc"
+"""Follows `SUFFIX` in the name of a dump that a backup job has encrypted."""
 KEEP: Final = files.KEEP
 
 
@@ -71,8 +73,12 @@ def create(
 def listed(directory: Path) -> list[Backup]:
     """All backups, oldest first. Raises OSError."""
     return [
-        Backup(path, files.made_at(path, PREFIX, SUFFIX), path.stat().st_size)
-        for path in files.kept_files(directory, PREFIX, SUFFIX)
+        Backup(path, files.made_at(path, PREFIX, suffix), path.stat().st_size)
+        for _, _, path, suffix in sorted(
+            (*dated, suffix)
+            for suffix in (SUFFIX, SUFFIX + ENCRYPTED)
+            for dated in files.dated(directory, PREFIX, suffix)
+        )
     ]
 
 

@@ -62,12 +62,12 @@ def new_private(directory: Path, prefix: str, now: int, suffix: str) -> Iterator
 
 def kept_files(directory: Path, prefix: str, suffix: str) -> list[Path]:
     """All files of the kind, oldest first; foreign names are left out."""
-    return [path for _, _, path in _dated(directory, prefix, suffix)]
+    return [path for _, _, path in dated(directory, prefix, suffix)]
 
 
 def newest_time(directory: Path, prefix: str, suffix: str) -> int:
     """The latest TIME in the names of the kind; 0 if there are none."""
-    return max((time for time, _, _ in _dated(directory, prefix, suffix)), default=0)
+    return max((time for time, _, _ in dated(directory, prefix, suffix)), default=0)
 
 
 def made_at(path: Path, prefix: str, suffix: str) -> int:
@@ -76,7 +76,8 @@ def made_at(path: Path, prefix: str, suffix: str) -> int:
     return min(in_name, int(path.stat().st_mtime))  # a copy is younger
 
 
-def _dated(directory: Path, prefix: str, suffix: str) -> list[tuple[int, int, Path]]:
+def dated(directory: Path, prefix: str, suffix: str) -> list[tuple[int, int, Path]]:
+    """Return the TIME, the N and the path of each file of the kind, oldest first."""
     pattern = re.compile(re.escape(prefix) + r"(\d{1,19})(?:-(\d{1,4}))?" + re.escape(suffix))
     found = []
     for path in directory.iterdir() if directory.is_dir() else ():

@@ -36,11 +36,11 @@ qm create 101 $small --template 1; qm create 102 --name scratch
 qm create 300 $small; vzdump 300 --storage offsite; qm destroy 300
 """
 DISASTER = f"""
-vzdump 100 300 --storage nas --cluster-config 1
+vzdump 100 300 --storage nas --cluster-config 1; pmxcfs-backup recovery-sheet > sheet
 qm create 103 --kvm 0 --memory 32 --virtio0 tank:0.004; vzdump 103 --storage offsite
 systemctl stop pvestatd pvescheduler pve-health pve-firewall pve-ha-lrm pve-ha-crm pveproxy pvedaemon
 systemctl stop pve-cluster
-mv /srv/tank /srv/lost; rm -r /var/lib/pve-cluster/config.db* /var/lib/vz/images/*
+mv /srv/tank /srv/lost; rm -r /var/lib/pve-cluster/{{config.db*,*.keys}} /var/lib/vz/images/*
 echo {PASSWORD} > password
 systemctl start pve-cluster
 """
@@ -95,6 +95,8 @@ def test_recovery_from_archives_resumes_after_power_cuts(lab, allow_warnings):
         "pct stop 300; pct destroy 300; qm destroy 100; pvesm add dir nas --path /srv/nas --content backup",
     )
     command = "pvesm restore-cluster nas --target-storage local --onboot 0 --vmid"
+    assert "pmxcfs-backup add-key" in sh(node, f"{command} 100 --dry-run 1", fails=True)
+    sh(node, "pmxcfs-backup add-key < sheet")
     for vmid, sign in ((100, "new volume ID is .*disk-0"), (300, "restoring .* now")):
         start_in_background(node, f"{command} {vmid} --bwlimit 8", sign)
         node.power_cut()

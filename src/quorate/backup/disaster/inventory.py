@@ -13,7 +13,7 @@ from pathlib import Path
 from time import localtime, strftime
 from typing import Final
 
-from quorate.backup import cluster_config
+from quorate.backup import cluster_config, config_key
 from quorate.backup.archives.damage import with_recorded_damage
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.origin import Stamp, read_stamps
@@ -152,7 +152,11 @@ class Inventory:
         for dump in (each for each in items if isinstance(each, ConfigDump)):
             if len(warnings) < MAX_DAMAGED and not any(dump.node in each.nodes for each in configs.values()):
                 try:
-                    configs[dump.node] = _read_config(dump)
+                    configs[dump.node] = _read_config(self._host, dump)
+                except config_key.MissingKeyError as err:
+                    # An older configuration would bring back the guests that were destroyed since
+                    warnings.append(f"ignoring '{dump.name}' and all older configurations: {err}")
+                    break
                 except BackupError as err:
                     warnings.append(f"skipping the unreadable configuration '{dump.name}': {err}")
         base = Cluster(id=cluster_id, last_backup=items[0].time, warnings=warnings)
@@ -236,8 +240,8 @@ def _list_directory(host: Host, directory: BackupDirectory) -> Iterator[GuestBac
             yield ConfigDump((stamps[path.name] or Stamp()).cluster, node.name, time, str(path), read)
 
 
-def _read_config(dump: ConfigDump) -> SavedConfig:
+def _read_config(host: Host, dump: ConfigDump) -> SavedConfig:
     with tempfile.TemporaryFile() as file:  # nameless, since it has the cluster's keys
-        file.write(dump.read())
+        file.write(config_key.decrypt(host.settings, dump.read()))
         file.flush()
         return parse_config(read_dump(Path(f"/proc/self/fd/{file.fileno()}")), dump.node, dump.time)

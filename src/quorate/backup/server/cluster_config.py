@@ -7,6 +7,7 @@ import time
 from datetime import datetime
 from pathlib import Path
 
+from quorate.backup import config_key
 from quorate.backup.archives.origin import Stamp, cluster_id
 from quorate.backup.errors import BackupError
 from quorate.backup.guest_backup import RunContext
@@ -27,7 +28,8 @@ def save_config(context: RunContext, store: ServerStore, now: int) -> tuple[str,
     with tempfile.TemporaryDirectory(prefix="vzdump-") as scratch:
         dump = backups.create(host.settings.database, Path(scratch), now).read_bytes()
     if key is None:
-        context.log.info("it has the cluster's keys, and the storage has no encryption key")
+        context.log.info("the storage has no encryption key: using that of 'pmxcfs-backup recovery-sheet'")
+        dump = config_key.encrypt(host.cfs, host.settings, dump)
     upload = Upload(
         server=server,
         id=SnapshotId(layout.CONFIG_TYPE, name, int(time.time())),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import getpass
 import os
 import sys
 import time
@@ -10,6 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
+from quorate.backup import config_key
+from quorate.backup.errors import BackupError as KeyFailure
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.configdb import backups
@@ -20,6 +23,8 @@ from quorate.pmxcfs.store import restore
 from quorate.pmxcfs.store.restore import Outcome, RestoreError
 
 FAILED: Final = 1
+MAX_SHEET: Final = 1 << 16
+"""Characters that ``add-key`` reads."""
 PARTLY: Final = 2
 """Some paths could not be restored."""
 
@@ -29,7 +34,7 @@ def main(arguments: Sequence[str], settings: Settings, now: int) -> int:
     options = _parser(settings).parse_args(arguments)
     try:
         return int(options.run(options, settings, now))
-    except (BackupError, RestoreError, InUseError, CfsError, OSError) as error:
+    except (BackupError, KeyFailure, RestoreError, InUseError, CfsError, OSError) as error:
         print(f"pmxcfs-backup: {told(error)}", file=sys.stderr)
         return FAILED
 
@@ -63,7 +68,29 @@ def _parser(settings: Settings) -> argparse.ArgumentParser:
     back.add_argument("--path", help="file or directory, as below /etc/pve")
     back.add_argument("--to", type=Path, metavar="DIR", help="write into this new directory instead")
     back.set_defaults(run=_restore)
+    for word, run, text in (
+        ("recovery-sheet", _print_sheet, "print the key with which backup jobs encrypt their dumps"),
+        ("confirm-sheet", _confirm_sheet, "record that the recovery sheet is kept outside the cluster"),
+        ("add-key", _add_key, "read a recovery sheet's key from standard input, and keep it on this node"),
+    ):
+        words.add_parser(word, help=text).set_defaults(run=run)
     return parser
+
+
+def _print_sheet(options: argparse.Namespace, settings: Settings, now: int) -> int:
+    print(config_key.recovery_sheet(Cfs(settings)))
+    return 0
+
+
+def _confirm_sheet(options: argparse.Namespace, settings: Settings, now: int) -> int:
+    config_key.confirm_sheet(Cfs(settings))
+    return 0
+
+
+def _add_key(options: argparse.Namespace, settings: Settings, now: int) -> int:
+    text = getpass.getpass("Key: ") if sys.stdin.isatty() else sys.stdin.read(MAX_SHEET)
+    print(f"added the key with the ID {config_key.add_key(settings, text)}")
+    return 0
 
 
 def _create(options: argparse.Namespace, settings: Settings, now: int) -> int:
@@ -87,8 +114,8 @@ def _list(options: argparse.Namespace, settings: Settings, now: int) -> int:
 
 def _verify(options: argparse.Namespace, settings: Settings, now: int) -> int:
     path = backups.find(options.dir, options.backup)
-    found = backups.summary(path)
-    tree = restore.tree_of(path)
+    with config_key.decrypted(settings, path) as plain:
+        found, tree = backups.summary(plain), restore.tree_of(plain)
     print(
         f"'{path}' is good: {found.rows} rows, version {tree.root.version}, {tree.total_size} bytes of files"
     )
@@ -99,21 +126,29 @@ def _restore(options: argparse.Namespace, settings: Settings, now: int) -> int:
     if options.path == "":
         raise RestoreError("--path is empty: name a file or a directory, '/' for everything")
     backup = backups.find(options.dir, options.backup)
+    with config_key.decrypted(settings, backup) as plain:
+        # The present database is saved unencrypted, so not beside encrypted dumps
+        return _restore_from(
+            options, settings, now, backup, plain, options.dir if plain == backup else settings.backup_dir
+        )
+
+
+def _restore_from(
+    options: argparse.Namespace, settings: Settings, now: int, backup: Path, plain: Path, aside: Path
+) -> int:
     if options.path is None and options.to is None:
         with daemon_stopped(settings.database, create=True):
-            restore.restore_database(backup, settings.database, options.dir, now, print)
+            restore.restore_database(plain, settings.database, aside, now, print)
         print(
             f"restored '{settings.database}' from '{backup}'. In a cluster the members with the newest"
             f" database win when pmxcfs starts; to bring single files back to all members use --path"
         )
         return 0
     path = os.fsencode(options.path or "/")
-    items = restore.items_of(restore.tree_of(backup), path)
+    items = restore.items_of(restore.tree_of(plain), path)
     if options.to is not None:
         return _report(restore.restore_to_directory(items, options.to), str(options.to))
-    saved = backups.create(
-        settings.database, options.dir, now, keep=restore.KEEP, prefix=restore.SAVED_PREFIX
-    )
+    saved = backups.create(settings.database, aside, now, keep=restore.KEEP, prefix=restore.SAVED_PREFIX)
     print(f"saved the present database to '{saved}'")
     named = path.strip(b"/") == b"corosync.conf"
     cfs = Cfs(settings)
