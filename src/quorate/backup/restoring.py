@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Final
@@ -16,7 +16,9 @@ from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.state import update_state
 from quorate.node.host import Host
+from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 
 REPLICATION_TIMEOUT: Final = 60.0
 """Seconds to wait for a replication run of the guest that is replaced."""
@@ -53,6 +55,18 @@ def forget_replicas(host: Host, vmid: int) -> None:
     for job in jobs_of(host.cfs, vmid):
         forget_replica(host.cfs, vmid, job.target)
         update_state(host.settings, job, lambda state: replace(state, last_try=0))
+
+
+def drop_snapshots(host: Host, volids: Iterable[str], names: Collection[str]) -> None:
+    """Delete the replaced guest's snapshots from the volumes that stay attached. Only warns of a failure."""
+    storages = Storages(host)
+    for volid in volids if names else ():
+        try:
+            if Feature.SNAPSHOT in storages.features(volid):
+                for name in filter(names.__contains__, storages.snapshots(volid)):
+                    storages.snapshot(volid, "delete", name)
+        except StorageError as err:
+            host.out.warning(f"the former snapshots stay on '{volid}': {err}")
 
 
 @contextmanager

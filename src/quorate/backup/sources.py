@@ -31,12 +31,15 @@ def load_source(host: Host, kind: str, vmid: int) -> Source:
     return VmSource(host, vmid)
 
 
-def choose_volumes(kind: str, config: Mapping[str, str]) -> list[VolumeChoice]:
-    """Return which of a guest's volumes a backup includes. No I/O."""
+def choose_volumes(kind: str, config: Mapping[str, str], *, is_stored: bool = False) -> list[VolumeChoice]:
+    """Return which of a guest's volumes a backup includes. No I/O.
+
+    ``is_stored``: the config is from a backup; return which volumes that backup contains.
+    """
     if kind == "lxc":
         from quorate.backup.container import source as container_source
 
-        return container_source.choose_volumes(config)
+        return container_source.choose_volumes(config, is_stored=is_stored)
     from quorate.backup.vm import source as vm_source
 
     return vm_source.choose_volumes(config)

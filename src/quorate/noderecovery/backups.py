@@ -67,7 +67,9 @@ def prepare_restore(
     """Also return the volumes that the backup contains, by key. Raises QuorateError, ValueError."""
     stored = read_stored_config(archive := open_backup(backup.store, backup.name)).current
     disks = attached_disks(stored.values)
-    included = (each.key for each in sources.choose_volumes(kind, stored.values) if each.included)
+    included = (
+        each.key for each in sources.choose_volumes(kind, stored.values, is_stored=True) if each.included
+    )
     saved = {key: disks.get(key, "") for key in included}
     for key in disks.keys() - saved:
         del stored.values[key]  # a container would get an empty volume

@@ -370,12 +370,11 @@ class _GuestPlanner:
         ):
             self._plan.notes.append(
                 f"no job saves the cluster's configuration to '{name}', so a disaster recovery would lack the"
-                " users and the list of guests. If that storage may hold the cluster's private keys, run"
+                " users and the list of guests. To save it encrypted, run"
                 f" 'pvesh create /cluster/backup --schedule 03:30 --storage {name} --cluster-config 1'"
             )
 
     def _note_excluded_volumes(self) -> None:
-        """A container's mount points are excluded by default, so nobody may have chosen that."""
         config = self._snapshot.config(self._vmid)
         try:
             choices = choose_volumes(self._guest.kind, config)

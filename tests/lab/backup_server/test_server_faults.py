@@ -154,7 +154,7 @@ def test_datastores_are_listed(node, server):
 
 def test_restore_changes_no_volume_that_is_kept(node):
     ct = Ct(node, 210).create(
-        "--mp0", "local:0.05,mp=/data,backup=1", "--mp1", "local:0.05,mp=/other", "--start", "1"
+        "--mp0", "local:0.05,mp=/data,backup=1", "--mp1", "local:0.05,mp=/other,backup=0", "--start", "1"
     )
     ct.sh("echo saved > /data/file; echo kept > /other/file; chmod 700 /other")
     volid = volid_in(sh(node, "vzdump 210 --storage far; pct stop 210"))

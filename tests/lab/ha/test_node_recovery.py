@@ -130,7 +130,7 @@ def test_history_does_not_grow_while_a_protected_guest_is_idle(lab, allow_warnin
 def test_hard_cases_and_the_return_of_the_node(lab, allow_warnings):
     allow_warnings(WARNINGS)
     n1, n2, n3, _ = lab.nodes
-    container = Ct(n3, 300).create("--mp0", "nas:0.02,mp=/data", "--start", "1")
+    container = Ct(n3, 300).create("--mp0", "nas:0.02,mp=/data,backup=0", "--start", "1")
     container.sh("echo saved > /file")
     sh(n3, f"mkdir -p /var/lib/vz/template/iso; {GUESTS}")
     container.sh("echo later | tee /file > /data/file; sync")

@@ -103,7 +103,7 @@ def test_download_leaves_out_fifos_and_devices(node, volid):
 
 
 def test_backup_flag_applies_to_a_running_container(node):
-    Ct(node, 310).create("--mp0", "local:0.05,mp=/data", "--start", "1")
+    Ct(node, 310).create("--mp0", "local:0.05,mp=/data,backup=0", "--start", "1")
     plan = "ha-manager protect 310 --backup repo --dry-run"
     before = sh(node, plan, fails=True)  # a single node cannot fail over
     sh(node, "pct set 310 --mp0 local:310/vm-310-disk-1.raw,mp=/data,backup=1")

@@ -53,7 +53,7 @@ def planted(node, config, name="vzdump-lxc-100-2020_01_01-00_00_00.tar"):
 
 @pytest.mark.parametrize(("unprivileged", "size"), [(1, 0.05), (0, 0)])
 def test_restored_container_has_the_same_owners_acls_and_attributes(node, unprivileged, size):
-    points = {"mp0": f"disks:{size},mp=/srv,backup=1", "mp1": "disks:0.01,mp=/cache"}
+    points = {"mp0": f"disks:{size},mp=/srv,backup=1", "mp1": "disks:0.01,mp=/cache,backup=0"}
     net0 = "name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:01,type=veth"
     node.create(rootfs=f"disks:{size}", unprivileged=unprivileged, ostype="unmanaged", net0=net0, **points)
     node.inside(FILES)
@@ -82,7 +82,7 @@ def test_restored_container_has_the_same_owners_acls_and_attributes(node, unpriv
 
 
 def test_damaged_archive_leaves_the_old_container_and_a_good_one_frees_only_what_it_replaces(node):
-    node.create(rootfs="disks:0", mp0="disks:0,mp=/cache", ostype="unmanaged")
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/cache,backup=0", ostype="unmanaged")
     node.inside("echo saved > file; echo mine > cache/file; chown 100000:100000 file")
     archive, before = back_up(node), node.values()
     node.inside("echo newer > file")
@@ -98,8 +98,41 @@ def test_damaged_archive_leaves_the_old_container_and_a_good_one_frees_only_what
         restore(node, archive, 100)
     restore(node, archive, 100, force=1)
     assert node.inside("cat file") == "saved\n"
+    assert (node.values()["mp0"], node.inside("cat cache/file")) == (before["mp0"], "mine\n")
+    assert not [key for key in node.values() if key.startswith("unused")]
+    assert node.volids("disks") == [before["mp0"].partition(",")[0]]
+
+
+def test_volume_without_the_flag_is_saved_and_returns_to_its_storage(node):
+    node.create(rootfs="disks:0", mp0="spare:0,mp=/srv", ostype="unmanaged")
+    node.inside("echo saved > srv/file; chown 100000:100000 srv/file")
+    before, archive = node.values(), back_up(node)
+    assert node.values() == before
+    node.inside("echo newer > srv/file")
+    (node.host.settings.mountpoint / "user.cfg").write_text(
+        "user:eve@pve:1:0::::::\nrole:B:VM.Backup,Datastore.AllocateSpace:\nacl:1:/:eve@pve:B:\n"
+    )
+    restore(node, archive, 100, force=1, storage=None, user="eve@pve")
+    assert node.inside("cat srv/file") == "saved\n"
+    assert [node.values()[key].partition(",")[0] for key in ("rootfs", "mp0")] == [
+        *node.volids("disks"),
+        *node.volids("spare"),
+    ]
+
+
+def test_older_backup_replaces_no_volume_that_it_lacks(node):
+    """Up to 0.5, and in Proxmox VE, a volume without ``backup=1`` is not saved."""
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/srv", mp1="disks:0,mp=/later", ostype="unmanaged")
+    node.inside("echo mine > srv/file")
+    before = node.values()
+    config = (
+        "rootfs: disks:100/x.subvol,size=0T\nostype: unmanaged\nunprivileged: 1\n"
+        "mp0: disks:100/y.subvol,mp=/srv,size=0T\nmp1: disks:100/z.subvol,mp=/former,backup=1,size=0T\n"
+    )
+    restore(node, planted(node, config), 100, force=1)
+    assert (node.values()["mp0"], node.inside("cat srv/file")) == (before["mp0"], "mine\n")
     unused = [value for key, value in node.values().items() if key.startswith("unused")]
-    assert unused == node.volids("disks") == [before["mp0"].partition(",")[0]]
+    assert unused == [before["mp1"].partition(",")[0]]
 
 
 def test_restore_that_ignores_errors_keeps_the_old_volumes_and_withdraws_their_replicas(node):
@@ -117,7 +150,9 @@ def test_firewall_rules_are_written_before_the_config_and_rolled_back_if_that_fa
     node.create(rootfs="disks:0", ostype="unmanaged")
     rules, seen = node.host.settings.mountpoint / "firewall/100.fw", []
 
-    def fail(*_):
+    def fail(config, file, write=ConfigStore.write):
+        if not file.current.values["rootfs"].startswith("spare:"):
+            return write(config, file)
         seen.append(rules.read_text())
         raise GuestError("no quorum")
 
@@ -204,7 +239,10 @@ def test_restore_keeps_what_the_caller_may_not_remove(node):
 def test_snapshot_mode_saves_the_state_at_its_start_and_removes_the_snapshot(node, monkeypatch, capsys):
     node.mount_btrfs()
     node.create(
-        rootfs="tree:0.05", mp0="tree:0,mp=/srv,backup=1", mp1="disks:0,mp=/cache", ostype="unmanaged"
+        rootfs="tree:0.05",
+        mp0="tree:0,mp=/srv,backup=1",
+        mp1="disks:0,mp=/cache,backup=0",
+        ostype="unmanaged",
     )
     node.inside("echo saved | tee file > srv/file; chown 100000:100000 file srv/file")
     volids = node.volids("tree")

@@ -138,6 +138,19 @@ def test_forced_restore_frees_replaced_disks_keeps_the_others_and_drops_snapshot
         node.restore(archive_of(), force="1")
 
 
+def test_forced_restore_keeps_each_disk_on_its_storage_and_an_excluded_one_attached(node):
+    with (node.root / "storage.cfg").open("a") as file:
+        file.write("\ndir: fast\n\tpath /fast\n\tcontent images\n")
+    drives = {"virtio1": "fast:0.001,format=qcow2", "scsi1": "disks:0.001,format=qcow2,backup=0"}
+    node.api("POST", "/nodes/n1/qemu", vmid="100", scsi0="disks:0.001,format=qcow2", **drives)
+    node.api("POST", "/nodes/n1/qemu/100/snapshot", snapname="before")
+    excluded = node.values()["scsi1"]
+    node.restore(archive_of(), force="1", storage=None)
+    assert [node.values()[key].partition(":")[0] for key in CONTENTS] == ["disks", "fast"]
+    assert (node.values()["scsi1"], [key for key in node.values() if "unused" in key]) == (excluded, [])
+    assert Storages(node.host).snapshots(excluded.partition(",")[0]) == []
+
+
 def test_restore_withdraws_the_replicas_of_the_former_disks_unless_it_fails(node):
     node.create_old_vm()
     (node.root / "replication.cfg").write_text("local: 100-0\n\ttarget n2\n")

@@ -44,8 +44,9 @@ export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactEl
   const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content: kind === "lxc" ? "rootdir" : "images" }).data ?? [];
   const offered = storages.map((row) => row.storage).filter((name) => rights.on(`/storage/${name}`, "Datastore.AllocateSpace"));
   const [wantedStorage, setStorage] = useState("");
-  // A container's archive does not choose its own storage
-  const storage = wantedStorage || (kind === "lxc" ? (offered[0] ?? "") : "");
+  // A new container has no storage of its own to return to
+  const needsStorage = kind === "lxc" && !replaces;
+  const storage = wantedStorage || (needsStorage ? (offered[0] ?? "") : "");
   const [isUnique, setUnique] = useState(original !== undefined);
   const [starts, setStarts] = useState(false);
   const isRunning = replaces && isOn(original.status);
@@ -78,7 +79,7 @@ export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactEl
           )}
           {replaces ? (
             <Alert variant="warning" isInline component="p" title={isRunning ? `Stop ${noun} ${vmid} first.` : `${noun === "VM" ? "VM" : "Container"} ${vmid} loses its snapshots and all changes since the backup.`}>
-              Its present disks are kept until the restored ones are complete.
+              Its present disks are kept until the restored ones are complete. Disks that the backup excludes stay attached.
             </Alert>
           ) : (
             <>
@@ -90,7 +91,7 @@ export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactEl
             label="Storage of its disks"
             value={storage}
             onChange={setStorage}
-            choices={[...(kind === "qemu" ? [["", "As in the backup"] as const] : []), ...offered.map((name) => [name, name] as const)]}
+            choices={[...(needsStorage ? [] : [["", replaces ? "Where each is now" : "As in the backup"] as const]), ...offered.map((name) => [name, name] as const)]}
             fault={errors["storage"]}
           />
           {!replaces && <CheckField label="New MAC addresses" hint="Needed if the original runs on the same network." value={isUnique} onChange={setUnique} />}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import field
+from dataclasses import field, replace
 from decimal import Decimal
 from typing import Final, Protocol
 
@@ -13,6 +13,7 @@ from quorate.backup.restoring import (
     REPLICATION_TIMEOUT,
     Isolation,
     advising_on_space,
+    drop_snapshots,
     forget_replicas,
     replacing_firewall,
 )
@@ -49,7 +50,8 @@ MAX_OPTIONS: Final = 2000
 
 @dataclass(frozen=True, kw_only=True)
 class RestoreOptions:
-    storage: str = create.DEFAULT_STORAGE
+    storage: str | None = None
+    """For all new volumes. None: where the replaced container has each, or else the default storage."""
     overwrite: bool = False
     unique: bool = False
     """Generate new MAC addresses."""
@@ -98,24 +100,26 @@ def restore_container(
         try:
             file = plan_config(host, vmid, stored, old, request, is_root=authority.is_root)
             kept_mounts = _authorize(host, file.current, replaced, request, authority)
+            for point in _excluded_volumes(stored, old, request):
+                host.out.line(f"{point.key} is not in the backup: '{point.volume}' stays attached")
+                del file.current.values[point.key]
+                kept_mounts.append(point)
             points = list(options.mount_points(file.current.values))
-            saved = {point.key for point in options.mount_points(stored.values) if point.backup}
+            saved = [point for point in options.mount_points(stored.values) if point.is_in_backup]
         except ValueError as err:
             raise BackupError(f"the archive's configuration is invalid: {err}") from err
         is_template = is_true(file.current.values.pop("template", None))
-        storages = [point.new[0] or request.storage for point in points if point.new is not None]
+        storages = [point.new[0] for point in points if point.new is not None and point.new[0]]
         bwlimit = copy_speed(host, "restore", *storages, limit=request.limit) // 1024
         rules = (
             None
             if request.isolate or request.keep_firewall
             else _allowed_rules(host, backup.firewall, authority)
         )
-        freed = set() if request.ignore_errors else _volumes_at(old.values, saved)
+        freed = set() if request.ignore_errors else _replaced_volumes(old, saved, kept_mounts)
         with (
             ExitStack() as until_written,
-            create.building(
-                host, vmid, file, storage=request.storage, overwrite=request.overwrite, freed=freed
-            ) as draft,
+            create.building(host, vmid, file, overwrite=request.overwrite, freed=freed) as draft,
         ):
             host.out.line(f"restoring '{backup.name}' now..")
             backup.unpack(draft.destination, bwlimit, ignore_errors=request.ignore_errors)
@@ -127,6 +131,7 @@ def restore_container(
         _free_replaced(config, freed, [*replaced])
     elif request.overwrite and not request.isolate:
         host.out.line("kept the old volumes as unused ones, since files may have been skipped")
+    drop_snapshots(host, (point.volid for point in kept_mounts if point.volid), [*replaced])
     warn_if_not_replicable(host, vmid)
     if is_template:
         make_template(host, vmid)
@@ -143,13 +148,19 @@ def plan_config(
     if request.isolate is not None:
         values = dict(request.isolate(values))
         raw = [(key, text) for key, text in raw if key in IMAGE_KEYS and IMAGE_KEYS[key].fullmatch(text)]
+    kept = {point.key: point for point in _excluded_volumes(stored, old, request)}
     for key in [key for key in values if key in MOUNT_POINTS]:
         point = MountPoint.parse(key, values.pop(key))
         if ROOTFS in request.overrides:
             continue
-        if point.type is MountType.VOLUME:
+        if key in kept:
+            values[key] = kept[key].to_text()
+        elif point.type is MountType.VOLUME:
+            if not point.is_in_backup and request.isolate is None:
+                host.out.line(f"{key} is not in the backup: '{point.path}' gets an empty volume")
             size = create.DEFAULT_SIZE if point.size is None else Decimal(point.size) / (1 << 30)
-            values[key] = point.with_options(f"{request.storage}:{Decimal(size):f}", size=None).to_text()
+            storage = request.storage or _home(host, point, old)
+            values[key] = point.with_options(f"{storage}:{Decimal(size):f}", size=None).to_text()
         elif key == ROOTFS:
             raise BackupError(
                 f"the container ran from the node's '{point.volume}': choose a volume with 'rootfs'"
@@ -162,6 +173,10 @@ def plan_config(
         for key in filter(values.__contains__, NICS):
             values[key] = Nic.parse(key, values[key]).with_options(hwaddr=None).to_text()
     values |= request.overrides
+    for key in filter(MOUNT_POINTS.__contains__, request.overrides):
+        if (point := MountPoint.parse(key, values[key])).new is not None and point.new[0] is None:
+            storage = request.storage or _home(host, point, old)
+            values[key] = point.with_options(f"{storage}:{point.volume}").to_text()
     if ROOTFS not in values:
         raise BackupError("the archive's configuration has no 'rootfs': give one, such as --rootfs local:4")
     file = GuestFile("", vmid)
@@ -170,6 +185,44 @@ def plan_config(
     for key, value in raw:
         options.add_raw_entry(file.current, key, value)
     return GuestFile(file.to_text(), vmid)  # exactly what a start would read
+
+
+def _present_volumes(old: KeyValues) -> list[MountPoint]:
+    """List the replaced container's attached volumes. A restore must also replace a damaged config."""
+    points = []
+    for key in volumes.attached_volumes(old.values):
+        with suppress(ValueError):
+            points.append(MountPoint.parse(key, old.values[key]))
+    return points
+
+
+def _counterpart(point: MountPoint, old: KeyValues) -> MountPoint | None:
+    """Return the replaced container's volume at the same path. Keys and volume names are reused."""
+    same = [each for each in _present_volumes(old) if each.path == point.path]
+    return min(same, key=lambda each: each.key != point.key, default=None)
+
+
+def _excluded_volumes(stored: KeyValues, old: KeyValues, request: RestoreOptions) -> list[MountPoint]:
+    """Return the present volumes that the backup has left out, under the keys that it has for them."""
+    if ROOTFS in request.overrides or request.isolate is not None:
+        return []
+    kept: dict[str, MountPoint] = {}
+    for point in options.mount_points(stored.values):
+        is_excluded = point.type is MountType.VOLUME and not point.is_in_backup
+        if is_excluded and (present := _counterpart(point, old)) and present.key != ROOTFS:
+            kept.setdefault(present.volume, replace(present, key=point.key))
+    return [*kept.values()]
+
+
+def _home(host: Host, point: MountPoint, old: KeyValues) -> str:
+    """Return the storage for a volume of the backup, if the caller has named none."""
+    if not (present := _present_volumes(old)):
+        return create.DEFAULT_STORAGE
+    for each in filter(None, (_counterpart(point, old), point, *present)):
+        with suppress(GuestError):
+            volumes.check_storage(host, storage := each.volume.partition(":")[0])
+            return storage
+    return create.DEFAULT_STORAGE
 
 
 def _authorize(
@@ -207,12 +260,11 @@ def _allowed_rules(host: Host, rules: bytes, authority: Authority) -> bytes | No
     return rules
 
 
-def _volumes_at(values: Mapping[str, str], keys: Collection[str]) -> set[str]:
-    volids = set()
-    for key in filter(values.__contains__, keys):
-        with suppress(ValueError):
-            volids.add(MountPoint.parse(ROOTFS, values[key]).volume)
-    return volids
+def _replaced_volumes(
+    old: KeyValues, saved: Collection[MountPoint], kept: Collection[MountPoint]
+) -> set[str]:
+    replaced = {present.volume for point in saved if (present := _counterpart(point, old))}
+    return replaced - {point.volume for point in kept}
 
 
 def _free_replaced(config: ConfigStore, volids: set[str], snapshots: Collection[str]) -> None:

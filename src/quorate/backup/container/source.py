@@ -43,8 +43,8 @@ FROZEN_STALL_TIMEOUT: Final = 30.0
 """Seconds without progress in the last pass of rsync, during which the container is frozen."""
 
 
-def choose_volumes(config: Mapping[str, str]) -> list[VolumeChoice]:
-    """Return which mount points a backup includes."""
+def choose_volumes(config: Mapping[str, str], *, is_stored: bool = False) -> list[VolumeChoice]:
+    """See `sources.choose_volumes`."""
     choices = []
     for key in filter(config.__contains__, MOUNT_POINTS):
         try:
@@ -53,8 +53,9 @@ def choose_volumes(config: Mapping[str, str]) -> list[VolumeChoice]:
             choices.append(VolumeChoice(key, config[key], False, str(err)))
             continue
         excluded = "disabled" if point.type is MountType.VOLUME else "not a volume"
-        reason = "rootfs" if key == ROOTFS else "enabled" if point.backup else excluded
-        choices.append(VolumeChoice(key, point.volume, point.backup, reason))
+        included = point.is_in_backup if is_stored else point.backup
+        reason = "rootfs" if key == ROOTFS else "enabled" if included else excluded
+        choices.append(VolumeChoice(key, point.volume, included, reason))
     return choices
 
 
@@ -190,6 +191,9 @@ class ContainerSource:
         stored = GuestFile(section.to_text()).current
         for key in ("lock", "parent"):
             stored.values.pop(key, None)
+        for point in _points(stored.values):
+            if point.backup and not point.is_in_backup:
+                stored.values[point.key] = point.with_options(backup="1").to_text()
         firewall = b""
         with suppress(FileNotFoundError):
             firewall = self._host.cfs.read(f"firewall/{self._vmid}.fw")

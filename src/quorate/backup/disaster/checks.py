@@ -147,7 +147,8 @@ class Checker:
         if choice.doubt and not self._request.unconfirmed:
             raise BackupError(f"{choice.doubt}. To restore it from '{step.volid}', pass '--unconfirmed 1'")
         stored = {
-            each.key: (each.volume, each.included) for each in sources.choose_volumes(choice.kind, values)
+            each.key: (each.volume, each.included)
+            for each in sources.choose_volumes(choice.kind, values, is_stored=True)
         }
         step.missing = missing_disks(choice, self._config_time, stored)
         step.warnings += map(_lacking, step.missing)

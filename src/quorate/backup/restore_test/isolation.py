@@ -57,7 +57,7 @@ def isolated_container(stored: Mapping[str, str], *, name: str, max_memory: int)
             key: checked_text(key, text) for key, text in stored.items() if _CONTAINER_KEYS.fullmatch(key)
         }
         for point in (MountPoint.parse(key, stored[key]) for key in MOUNT_POINTS if key in stored):
-            if point.type is MountType.VOLUME and point.backup:
+            if point.type is MountType.VOLUME and point.is_in_backup:
                 kept = {key: value for key, value in point.options.items() if key in ("acl", "mp", "size")}
                 values[point.key] = MountPoint(point.key, point.volume, kept).to_text()
         if Features.parse(stored.get("features")).nesting:  # systemd needs it

@@ -159,7 +159,7 @@ class _Test:
 
 def _saved_volumes(kind: str, stored: Mapping[str, str]) -> list[VolumeChoice]:
     with raising(BackupError, ValueError):
-        return [each for each in sources.choose_volumes(kind, stored) if each.included]
+        return [each for each in sources.choose_volumes(kind, stored, is_stored=True) if each.included]
 
 
 def _free_vmid(host: Host) -> int:

@@ -81,18 +81,25 @@ def disk_maps(text: str, devices: Collection[str]) -> dict[str, DiskMap]:
     return dict(sorted(maps.items()))
 
 
-def restored_config(text: str, vmid: int, restored: Collection[str]) -> GuestFile:
-    """Return a stored config in which the disks that are not ``restored`` are comments.
+def restored_config(text: str, vmid: int, restored: Collection[str], old: Mapping[str, str]) -> GuestFile:
+    """Return a stored config in which the disks that are not ``restored`` are those of the ``old`` config.
 
-    Their volumes may belong to another VM by now. Raises BackupError.
+    If that has none, they are comments: their volumes may belong to another VM by now. Raises BackupError.
     """
-    missing = {
+    missing = _disk_keys(GuestFile(text, vmid).current.values) - {*restored}
+    kept = missing & _disk_keys({key: old[key] for key in missing if key in old})
+    lines = [f"#{raw.strip()}" if key in missing - kept else raw for raw, key in _lasting_lines(text)]
+    file = GuestFile("".join(f"{line}\n" for line in lines), vmid)
+    file.current.values.update({key: old[key] for key in kept})
+    return file
+
+
+def _disk_keys(values: Mapping[str, str]) -> set[str]:
+    return {
         key
-        for key, drive in _drives(GuestFile(text, vmid).current.values)
-        if key not in restored and not (key in DRIVES and (drive.is_cdrom or drive.is_cloud_init))
+        for key, drive in _drives(values)
+        if not (key in DRIVES and (drive.is_cdrom or drive.is_cloud_init))
     }
-    lines = [f"#{raw.strip()}" if key in missing else raw for raw, key in _lasting_lines(text)]
-    return GuestFile("".join(f"{line}\n" for line in lines), vmid)
 
 
 def _drives(values: Mapping[str, str]) -> list[tuple[str, Drive]]:

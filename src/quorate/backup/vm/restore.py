@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import field
 from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.interface import SavedVm as SavedVm
-from quorate.backup.restoring import REPLICATION_TIMEOUT, Isolation, advising_on_space, forget_replicas
+from quorate.backup.restoring import (
+    REPLICATION_TIMEOUT,
+    Isolation,
+    advising_on_space,
+    drop_snapshots,
+    forget_replicas,
+)
 from quorate.backup.source import BackupError
 from quorate.backup.stores import AnyBackup, as_backup
 from quorate.backup.vm.config import CONFIG_FILE, FIREWALL_FILE, DiskMap, disk_maps, restored_config
@@ -31,6 +37,7 @@ from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.config.changes import coming
 from quorate.guests.qemu.config.configuration import config_lock
 from quorate.guests.qemu.config.drives import (
+    DISKS,
     DRIVES,
     IMPORT_FROM,
     TPM_FORMATS,
@@ -44,6 +51,7 @@ from quorate.guests.qemu.config.preparation import warn_about_start
 from quorate.guests.qemu.disks import tpm
 from quorate.node.host import Host
 from quorate.schema.properties import property_parts
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 DEFAULT_STORAGE: Final = "local"
@@ -53,7 +61,7 @@ FORMATS: Final = ("raw", "qcow2", "vmdk")
 @dataclass(frozen=True, kw_only=True)
 class RestoreOptions:
     storage: str | None = None
-    """The target storage for all disks; None: each disk's original storage."""
+    """The target storage for all disks; None: where the replaced VM has each, or else its original one."""
     force: bool = False
     unique: bool = False
     """Generate new MAC addresses and a new SMBIOS UUID."""
@@ -102,7 +110,7 @@ def restore_vm(
         ):
             header = saved.header
             old_values = {} if old is None else old.current.values
-            file, disks = _plan(host, vmid, header, options)
+            file, disks = _plan(host, vmid, header, options, old_values)
             stored = GuestFile(file.to_text(), vmid).current.values  # exactly what a start would read
             wanted = {key: value for key, value in stored.items() if key not in options.overrides}
             for refusal in authority.check_config(wanted, {} if old is None else coming(old)) or ():
@@ -124,6 +132,8 @@ def restore_vm(
             forget_replicas(host, vmid)
             replacement.switch(file, firewall)
         replacement.free_replaced(file)
+        kept = [volid for key, volid in volumes(values) if key in DISKS and key not in disks]
+        drop_snapshots(host, (volid for volid in kept if is_own_disk(vmid, volid)), [*(old or ())])
         warn_about_start(host, vmid, file.current.values)
     warn_if_not_replicable(host, vmid)
     if is_template:
@@ -136,7 +146,7 @@ def preview_vm(
     """Run the checks of root's `restore_vm` to a free VMID; return the config and each new volume's size."""
     with as_backup(archive).open_vm(host) as saved:
         header = saved.header
-    file, disks = _plan(host, vmid, header, options)
+    file, disks = _plan(host, vmid, header, options, {})
     _override(host, file, options)
     _check_storages(Storages(host), disks)
     return file, _sizes(header, disks)
@@ -149,7 +159,7 @@ def _sizes(header: Header, disks: Mapping[str, _NewDisk]) -> dict[str, int]:
 
 
 def _plan(
-    host: Host, vmid: int, header: Header, options: RestoreOptions
+    host: Host, vmid: int, header: Header, options: RestoreOptions, old: Mapping[str, str]
 ) -> tuple[GuestFile, dict[str, _NewDisk]]:
     """Return the config, in which each volume to allocate is a request for one, and those volumes by key."""
     if CONFIG_FILE not in header.configs:
@@ -157,13 +167,15 @@ def _plan(
     text = decode(header.configs[CONFIG_FILE], errors="surrogateescape")
     numbers = {device.name: number for number, device in header.devices.items()}
     maps = disk_maps(text, numbers)
-    file = restored_config(text, vmid, maps)
+    file = restored_config(text, vmid, maps, old)
     values, disks = file.current.values, {}
     for key in DRIVES:
         if key in values and key not in maps and (drive := Drive.parse(values[key])).is_cloud_init:
             maps[key] = DiskMap("", (drive.volume or "").partition(":")[0], drive.format)
     for key, (device, storage, form) in maps.items():
-        target = options.storage or options.map_storage(storage or DEFAULT_STORAGE)
+        target = (
+            options.storage or _home(host, vmid, old, key) or options.map_storage(storage or DEFAULT_STORAGE)
+        )
         is_possible = form in (TPM_FORMATS if key == tpm.KEY else FORMATS)
         disks[key] = _NewDisk(target, form if is_possible else "raw", numbers.get(device))
         drive = Drive.parse(values[key]).with_options(f"{target}:{0 if device else 'cloudinit'}", format=None)
@@ -172,6 +184,17 @@ def _plan(
         file = GuestFile("", vmid)
         file.current.values.update(options.isolate(values))
     return file, disks
+
+
+def _home(host: Host, vmid: int, old: Mapping[str, str], key: str) -> str | None:
+    """Return the storage of the replaced VM's disk, if a new disk can go there."""
+    for _, volid in volumes({key: old[key]} if key in old else {}):
+        with suppress(StorageError):
+            storage = Storages(host).storage(name := volid.partition(":")[0])
+            if "images" in storage.contents and is_own_disk(vmid, volid):
+                Storages(host).disk_format(name)
+                return name
+    return None
 
 
 def _override(host: Host, file: GuestFile, options: RestoreOptions) -> None:

@@ -60,8 +60,7 @@ export function describeEntry(key: string, value: string): string {
     values["mp"] ? `${values["mp"]} from ${volumeOf(value)}` : volumeOf(value),
     size !== undefined && size > 0 && bytes(size),
     isTrue(values["ro"]) && "read-only",
-    // Unlike a VM's disks, mount points are left out by default
-    kind === "mp" && (isOfNode(value) || !isTrue(values["backup"])) && "not in backups",
+    kind === "mp" && (isOfNode(value) || !isTrue(values["backup"] ?? "1")) && "not in backups",
     ...rest(values, "volume", "mp", "size", "ro", "backup"),
   );
 }

@@ -146,7 +146,16 @@ class MountPoint:
     @property
     def backup(self) -> bool:
         """Whether a backup includes it: the root file system always, bind and device mounts never."""
-        return self.key == ROOTFS or (self.type is MountType.VOLUME and is_true(self.options.get("backup")))
+        is_wanted = is_true(self.options.get("backup", "1"))
+        return self.key == ROOTFS or (self.type is MountType.VOLUME and is_wanted)
+
+    @property
+    def is_in_backup(self) -> bool:
+        """Whether the backup that has this line in its stored config contains the volume.
+
+        Proxmox VE and quorate before 0.6 save only volumes with ``backup=1``, so backups state that flag.
+        """
+        return self.key == ROOTFS or (self.backup and "backup" in self.options)
 
     @property
     def keep_attributes(self) -> bool:

@@ -41,7 +41,7 @@ def _create(
     node: str,
     vmid: str,
     ostemplate: str,
-    storage: str = create.DEFAULT_STORAGE,
+    storage: str | None = None,
     pool: str | None = None,
     password: str | None = None,
     ssh_public_keys: str | None = None,
@@ -80,6 +80,7 @@ def _create(
                 400, VERIFICATION_FAILED, {"restore": "a restore keeps the stored password and keys"}
             )
         return start_restore(ctx, vmid, ostemplate, request, pool, new.after_restore)
+    storage = storage or create.DEFAULT_STORAGE
     logins = _logins(password, ssh_public_keys)
     values = {"unprivileged": "1", ROOTFS: f"{storage}:{create.DEFAULT_SIZE}", **given}
     authorize(ctx, ostemplate, Access.READ)
@@ -162,9 +163,9 @@ OPERATIONS: Final = [
                 max_length=255,
             ),
             "storage": String(
-                description="For new volumes that name no storage.",
+                description="For new volumes that name no storage. Default: local; in a restore over a"
+                " container, the storage that each volume is on.",
                 format="pve-storage-id",
-                default=create.DEFAULT_STORAGE,
                 optional=True,
             ),
             "pool": String(description="Add the container to this pool.", format="pve-poolid", optional=True),

@@ -43,7 +43,7 @@ def start_restore(
     config = ConfigStore(checked_host(ctx, vmid, quorum=True, exists=False), int(vmid), "lxc")
     conflict = taken(config.host, config.vmid)
     # Privileges on a pool count for a new container in it, never for one that exists elsewhere
-    authority = _CallerAuthority(ctx, config.vmid, pool if conflict is None else None, request.storage)
+    authority = _CallerAuthority(ctx, config.vmid, pool if conflict is None else None)
     if (conflict is None or pool is not None or not authority.may("VM.Backup")) and not authority.may(
         "VM.Allocate"
     ):
@@ -79,7 +79,6 @@ class _CallerAuthority:
     ctx: Context
     vmid: int
     pool: str | None
-    storage: str
 
     @property
     def is_root(self) -> bool:
@@ -108,16 +107,14 @@ class _CallerAuthority:
 
     def _require_change(self, unprivileged: bool, key: str, old: str | None, new: str | None) -> None:
         """Authorize changing one option. Raises ApiError; ValueError for a malformed mount point."""
-        rights = OptionRights(
-            ctx=self.ctx, vmid=self.vmid, unprivileged=unprivileged, pool=self.pool, storage=self.storage
-        )
+        rights = OptionRights(ctx=self.ctx, vmid=self.vmid, unprivileged=unprivileged, pool=self.pool)
         if new is not None and key != RAW and key not in IMAGE_KEYS:
             try:
                 checked_text(key, new)
             except ValueError as err:
                 raise ApiError(400, str(err)) from err
         if new is not None and key in MOUNT_POINTS and (point := MountPoint.parse(key, new)).new is not None:
-            authorize(self.ctx, point.new[0] or self.storage, Access.ALLOCATE)
+            authorize(self.ctx, point.new[0] or create.DEFAULT_STORAGE, Access.ALLOCATE)
             present = None if old is None else MountPoint.parse(key, old)
             if present and present.volid and _mount_options(point) == _mount_options(present):
                 return
@@ -132,4 +129,4 @@ class _CallerAuthority:
 
 
 def _mount_options(point: MountPoint) -> Mapping[str, str]:
-    return point.with_options(size=None).options
+    return point.with_options(size=None, backup=str(int(point.backup))).options
