@@ -80,6 +80,17 @@ def _pool_usage(settings: Settings, _started: float) -> Planner:
     return PoolUsagePlanner(Host(settings=settings))
 
 
+def _stalled_tasks(settings: Settings, _started: float) -> Planner:
+    from quorate.node.host import Host
+    from quorate.scheduler.stalled_tasks import StalledTaskPlanner
+
+    return StalledTaskPlanner(Host(settings=settings))
+
+
+def _has_tasks(content: bytes) -> bool:
+    return any(word in content for word in (b"vzdump:", b"realm-sync:", b"restic"))
+
+
 def _certificate(settings: Settings, _started: float) -> Planner:
     from quorate.scheduler.certificates import CertificatePlanner
 
@@ -100,6 +111,12 @@ KINDS: Final[tuple[JobKind, ...]] = (
     JobKind("realm sync", ("jobs.cfg",), _realm_sync, b"realm-sync"),
     JobKind("directory check", ("domains.cfg",), _departures, b"server1"),
     JobKind("restore test", ("local/restore-test.json",), _restore_test_cleanup),
+    JobKind(
+        "stalled task",
+        ("jobs.cfg", "storage.cfg", COMPANIONS["jobs.cfg"], COMPANIONS["storage.cfg"]),
+        _stalled_tasks,
+        is_relevant=_has_tasks,
+    ),
     JobKind("pool usage", ("pool-limits.json",), _pool_usage),
     JobKind("certificate", ("local/config",), _certificate, b"acme"),
     JobKind("secret renewal", ("priv/secret-renewal.json",), _secret_renewal),

@@ -16,7 +16,7 @@ from quorate.config.lines import decode
 from quorate.doctor.advice import manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
-from quorate.realmsync.jobs import read_jobs, read_last_run
+from quorate.realmsync.jobs import read_jobs, read_last_run, why_not_run
 from quorate.realmsync.reported_names import read_names
 from quorate.tasks import TaskStore, status_kind, task_status
 
@@ -86,7 +86,7 @@ def _failed_jobs(host: Host) -> Iterator[Trouble]:
         elif last and last.upid and last.upid.node == host.node and not last.upid.is_running():
             status = task_status(TaskStore(host.settings).log_path(last.upid))
             problem = status if status_kind(status) in ("error", "unknown") else None
-        if problem is not None:
+        if problem := problem or why_not_run(host.cfs, job, last, host.clock.now()):
             commands = ("pvenode task list --typefilter auth-realm-sync",)
             yield Trouble(Kind.REALM_SYNC_FAILED, f"job '{job.id}': {problem}", commands, CLUSTER)
 
