@@ -208,6 +208,14 @@ def test_ip_set_entry_counts_by_its_longest_prefix(node):
     assert [node.verdict(source=source, dport=1) for source in sources] == ["ACCEPT", "DROP"] * 3
 
 
+def test_node_keeps_its_dhcpv6_lease_under_policy_drop(node):
+    node.write(CLUSTER_FILE, CLOSED)
+    reply = {"source": "fe80::1", "protocol": "udp", "sport": 547, "dport": 546}
+    assert [node.verdict(dest=dest, **reply) for dest in ("fe80::2", "2001:db8::2")] == ["ACCEPT", "DROP"]
+    request = {"source": "fe80::2", "dest": "ff02::1:2", "protocol": "udp", "sport": 546, "dport": 547}
+    assert node.verdict("host", "outside", **request) == "ACCEPT"
+
+
 def test_users_rules_cannot_block_corosync(node):
     node.write(CLUSTER_FILE, f"{ENABLED}[IPSET blacklist]\n10.0.0.0/8\n[RULES]\nIN DROP\nOUT DROP\n")
     packet = {"protocol": "udp", "dport": 5406}

@@ -26,6 +26,10 @@ CEPH_OSDS: Final = (Service(TCP, dports=numbers((6800, 7568))),)
 CEPH: Final = (Service(TCP, dports=numbers(3300, 6789, (6800, 7568))),)
 PING: Final = (Service(ICMP, icmp_type=8), Service(ICMPV6, icmp_type=128))
 NTP: Final = (Service(UDP, dports=numbers(123)),)
+DHCP6_REQUESTS: Final = (Service(UDP, sports=numbers(546), dports=numbers(547)),)
+DHCP6_REPLIES: Final = (Service(UDP, dports=numbers(546)),)
+"""They answer a multicast, so connection tracking does not recognize them."""
+LINK_LOCAL6: Final = Addresses.of([Network(6, 0xFE80 << 112, (0xFEC0 << 112) - 1)])
 
 
 class Allowance(NamedTuple):
@@ -110,6 +114,8 @@ def service_allowances(environment: Environment, cluster: FirewallFile) -> list[
         Allowance("link check of a joining node", "out", probe, dest=management),
         *_both_ways("Ceph", CEPH, Addresses.of(environment.ceph_networks)),
         Allowance("time synchronization", "out", NTP),
+        Allowance("DHCPv6", "out", DHCP6_REQUESTS, source=LINK_LOCAL6),
+        Allowance("DHCPv6", "in", DHCP6_REPLIES, dest=LINK_LOCAL6),
     ]
     if not environment.is_clustered:
         allowances.append(Allowance("link check before joining a cluster", "in", probe, link_networks))

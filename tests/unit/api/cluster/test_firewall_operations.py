@@ -66,10 +66,13 @@ def test_rules_are_created_changed_moved_and_deleted(api, base):
         return [rule["dport"] for rule in api("GET", f"{base}/rules")]
 
     assert {"name": "rules"} in api("GET", base)
+    api("POST", f"{base}/rules", type="in", action="ACCEPT", enable=0)
+    assert api("GET", f"{base}/rules/0")["enable"] == 0
+    api("DELETE", f"{base}/rules/0")
     for port in ("3", "2", "1"):
         api("POST", f"{base}/rules", type="in", action="DROP", proto="tcp", dport=port, comment="a # b")
     first = api("GET", f"{base}/rules/0")
-    assert (first["enable"], first["comment"], ports()) == (0, "a # b", ["1", "2", "3"])
+    assert (first["enable"], first["comment"], ports()) == (1, "a # b", ["1", "2", "3"])
     api("PUT", f"{base}/rules/0", moveto=2, digest=first["digest"])
     assert ports() == ["2", "1", "3"]
     assert "modified" in refusal(api, "DELETE", f"{base}/rules/0", digest=first["digest"])

@@ -54,7 +54,7 @@ _FIELDS: Final[dict[str, Parameter]] = {
         max_length=20,
     ),
     "enable": Integer(
-        description="Apply the rule. New rules are disabled without it.", minimum=0, optional=True
+        description="Apply the rule. A new rule applies unless this is 0.", minimum=0, optional=True
     ),
     "macro": _text("A macro, which stands for protocols and ports."),
     "iface": _text("Only on this interface; for guests 'net0', 'net1' and so on."),
@@ -149,7 +149,7 @@ def _read(call: Call, pos: int, group: str | None = None) -> Row:
 def _create(
     call: Call, group: str | None = None, digest: str | None = None, pos: int = 0, **values: object
 ) -> None:
-    rule = _changed(Rule({}, enable=False), values, ())
+    rule = _changed(Rule({}, enable=True), values, ())
     with call.change(f"add rule '{rule.text}'{_of(group)}") as (file, cluster):
         rules = rule_list(file, group)
         check_digest(digest, _rows(rules))
