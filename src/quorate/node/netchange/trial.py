@@ -110,7 +110,8 @@ def _try_out(host: Host, before: bytes, after: bytes, evidence: witnesses.Eviden
 
 
 def _await_evidence(host: Host, evidence: witnesses.Evidence, seconds: int) -> None:
-    deadline = host.clock.monotonic() + seconds
+    is_safe_at = host.clock.monotonic()
+    deadline = is_safe_at + seconds
     if evidence.needs_confirmation:
         host.out.line(f"no gateway, member or client answers pings: run '{CONFIRM}' to keep the change")
     while not host.settings.at(CONFIRMED).exists():
@@ -125,6 +126,13 @@ def _await_evidence(host: Host, evidence: witnesses.Evidence, seconds: int) -> N
             return
         if host.clock.monotonic() >= deadline:
             raise HostFileError(f"after {seconds} s, {'; '.join(problems)}")
+        if not host.settings.watchdog_active.exists() or host.cfs.quorate():
+            is_safe_at = host.clock.monotonic()
+        elif host.clock.monotonic() - is_safe_at >= DEFAULT_SECONDS:
+            raise HostFileError(
+                f"the node has had no quorum for {DEFAULT_SECONDS} s, and HA's watchdog would reset it with"
+                " its guests; for a longer trial, disarm HA first"
+            )
         host.clock.sleep(POLL_SECONDS)
     host.out.line("confirmed")
 

@@ -20,7 +20,7 @@ DEFAULT_BRIDGE: Final = "vmbr0"
 
 TIMEOUT: Final = Integer(
     description="Seconds within which the node must be reachable again, or the change be confirmed."
-    " With HA, a node that is cut off for a minute is reset.",
+    f" A node with an armed HA watchdog rolls back after {trial.DEFAULT_SECONDS} s without quorum.",
     minimum=5,
     maximum=trial.MAX_SECONDS,
     default=trial.DEFAULT_SECONDS,
