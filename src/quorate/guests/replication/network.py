@@ -23,8 +23,8 @@ def replication_network(host: Host) -> str | None:
         options, _ = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))
     except FileNotFoundError:
         return None
-    values = options.get("replication") or options.get("migration")
-    return values.get("network") if isinstance(values, dict) else None
+    settings = (options.get(key) for key in ("replication", "migration"))
+    return next((each["network"] for each in settings if isinstance(each, dict) and "network" in each), None)
 
 
 def find_peer(host: Host, node: str, network: str | None) -> Peer:
