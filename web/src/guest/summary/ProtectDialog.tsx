@@ -36,7 +36,7 @@ export function ProtectDialog({ guest, presentLoss, onClose }: { guest: Resource
   const isComplete = failover || backup !== "";
   const plan = usePolled(isComplete ? "/cluster/ha/protect" : null, request);
   const protect = async (): Promise<undefined> => {
-    tasks.open(await change("POST", "/cluster/ha/protect", request));
+    tasks.open(await change("POST", "/cluster/ha/protect", { ...request, digest: plan.data?.digest }));
   };
   return (
     <FormDialog

@@ -15,6 +15,7 @@ from quorate.cfs.state import State
 from quorate.config.availability.durations import duration_text, parse_duration
 from quorate.health.reports import request_refresh
 from quorate.health.verdict import read_verdict
+from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.protection.node_facts import read_node_facts
 from quorate.protection.schedules import DEFAULT_MAX_LOSS, MIN_MAX_LOSS
@@ -79,10 +80,15 @@ def _make_plan(host: Host, request: Request) -> Plan:
 
 def _plan(ctx: Context, **values: Any) -> dict[str, object]:
     plan = _make_plan(host_of(ctx), _request(ctx, **values))
-    return {"blockers": plan.blockers, "steps": [step.text for step in plan.steps], "notes": plan.notes}
+    steps = [step.text for step in plan.steps]
+    return {"blockers": plan.blockers, "steps": steps, "notes": plan.notes, "digest": _digest(plan)}
 
 
-def _protect(ctx: Context, **values: Any) -> str:
+def _digest(plan: Plan) -> str:
+    return digest_of("\n".join(step.text for step in plan.steps).encode())
+
+
+def _protect(ctx: Context, digest: str | None = None, **values: Any) -> str:
     from quorate.protection.protect import protect
 
     host, request = host_of(ctx), _request(ctx, **values)
@@ -92,6 +98,10 @@ def _protect(ctx: Context, **values: Any) -> str:
         if request.failover and request.backup is not None:
             lines.append("To set up only the backups, use '--failover 0'.")
         raise ApiError(500, "\n".join(lines))
+    if digest not in (None, _digest(plan)):  # the choice of a node follows its free memory
+        raise ApiError(
+            409, "nothing was changed, because the steps differ from the dry run's: check them again"
+        )
     task_id = str(request.vmids[0]) if len(request.vmids) == 1 else ""
 
     def work(_upid: object) -> None:
@@ -258,6 +268,7 @@ PLAN: Final = Operation(
             "blockers": Array(description="What has to be fixed first.", items=String()),
             "steps": Array(description="What would be done.", items=String()),
             "notes": Array(description="Limits of the result.", items=String()),
+            "digest": String(description="Identifies the steps."),
         }
     ),
     permission=_CHANGE,
@@ -269,7 +280,10 @@ PROTECT: Final = Operation(
     name="protect",
     description=f"Set up the replication, HA and backups that these guests need. {_NEEDS}",
     handler=_protect,
-    parameters=_OPTIONS,
+    parameters={
+        **_OPTIONS,
+        "digest": String(description="Of a dry run: refuse any other steps.", max_length=40, optional=True),
+    },
     returns=String(description="The task's ID."),
     permission=_CHANGE,
     protected=True,
