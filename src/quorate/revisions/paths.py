@@ -8,7 +8,7 @@ from typing import Final
 _MACHINE_STATE: Final = r"""
     (?: priv/(?:lock|jobs|upgrades|pool-identities) | ha/(?:timers|recovered|powered-off)
       | backup-(?:owners|postponed) | confinement/images | loose-volumes | pool-usage | recovery
-      | replica-(?:losses|marks)
+      | detached-disks | replica-(?:losses|marks)
       | storage-identity
       | nodes/[^/]+/(?:replicas|left-disks|left-snapshots|released-volumes|restoring|storage-identity) )/.*
     | backup-status/(?![0-9]+\.origin$).*

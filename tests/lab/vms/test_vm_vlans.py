@@ -6,6 +6,8 @@ import time
 
 import pytest
 
+from quorate.guests.core.config.nic_vlans import NATIVE_ONLY
+
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 PYTHON = "/opt/quorate/.venv/bin/python"
@@ -76,6 +78,8 @@ def test_a_port_without_a_tag_carries_all_vlans_unless_it_names_trunks(node):
         add_vlan(node, "guest", vlan, 2)
     attach(node)
     assert reached(node) == [1, 10, 20]
+    attach(node, NATIVE_ONLY)
+    assert reached(node) == [1]
     attach(node, "trunks=5;15-25")
     assert reached(node) == [1, 20]
     attach(node, "tag=30")

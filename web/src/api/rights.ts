@@ -39,6 +39,11 @@ export function mayCreateGuest(rights: Rights, resources: readonly Resource[]): 
   return rights.pathsWith("VM.Allocate").some((path) => isBelow(path, "/vms") && !used.has(path));
 }
 
+/** NAT reaches all networks of the node, so it needs the privilege for all of them. */
+export function mayUseNat(rights: Rights): boolean {
+  return rights.on("/sdn/zones/localnetwork", "SDN.Use");
+}
+
 /** Whether the user may change another one, or what belongs to it: by one of its groups; root@pam only itself. */
 export function mayChangeUser(rights: Rights, { userid, groups }: Pick<User, "userid" | "groups">): boolean {
   const places = ["", ...(groups ?? "").split(",").filter(Boolean).map((group) => `/${group}`)];

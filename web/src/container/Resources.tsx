@@ -40,7 +40,7 @@ export default function Resources({ guest }: { guest: Resource }): ReactElement 
 }
 
 function AttachDialog({ vm, device, onClose }: DeviceProps): ReactElement {
-  return <SettingDialog vm={vm} form={(taken) => attachForm(device, taken)} submitLabel="Attach" requires={[device]} onClose={onClose} />;
+  return <SettingDialog vm={vm} form={(taken) => attachForm(device, taken, vm.formerOf(device))} submitLabel="Attach" requires={[device]} onClose={onClose} />;
 }
 
 function RemoveDialog({ vm, device, onClose }: DeviceProps): ReactElement {

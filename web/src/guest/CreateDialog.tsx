@@ -2,6 +2,7 @@
 
 import { useState, type ReactElement } from "react";
 
+import { mayUseNat, useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { createOptions, defaultsFor, fieldsByParameter, validate, type Faults, type NewVm } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
@@ -20,6 +21,7 @@ interface Props {
 
 export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: Props): ReactElement {
   const tasks = useTasks();
+  const rights = useRights();
   const [node, setNode] = useState(initialNode);
   // Only what was entered: the other fields follow the defaults of the chosen system
   const [entered, setEntered] = useState<Partial<NewVm>>({ pool: initialPool ?? "" });
@@ -38,7 +40,7 @@ export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: 
       onSubmit={async () => {
         setTried(true);
         if (Object.keys(validate(vm)).length > 0) return "stay";
-        await createVm(node, createOptions(vm), tasks.notify);
+        await createVm(node, createOptions(vm, mayUseNat(rights)), tasks.notify);
         return undefined;
       }}
       onClose={onClose}

@@ -73,8 +73,8 @@ export function validate(form: NewVm): Faults {
   return Object.fromEntries(Object.entries(faults).filter(([, fault]) => (fault as string | undefined) !== undefined));
 }
 
-/** The parameters of `POST /nodes/{node}/qemu` for a valid form. */
-export function createOptions(form: NewVm): Options {
+/** The parameters of `POST /nodes/{node}/qemu` for a valid form. Without a bridge or `hasNat`, the VM gets no NIC. */
+export function createOptions(form: NewVm, hasNat = true): Options {
   const vm = trimmed(form);
   const tag = vm.vlan === "" ? "" : `,tag=${Number(vm.vlan)}`;
   const options: Options = {
@@ -93,7 +93,8 @@ export function createOptions(form: NewVm): Options {
     ...(vm.system === "cloud" ? cloudOptions(vm) : installerOptions(vm)),
     ...(vm.system === "windows" ? windowsOptions(vm) : {}),
   };
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== ""));
+  const offline = vm.bridge === "" && !hasNat ? { net0: "", ipconfig0: "", boot: String(options["boot"]).replace(";net0", "") } : {};
+  return Object.fromEntries(Object.entries({ ...options, ...offline }).filter(([, value]) => value !== ""));
 }
 
 /** The field that shows the server's message about each parameter. */

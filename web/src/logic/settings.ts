@@ -211,6 +211,12 @@ export interface PendingConfig {
   pending: ReadonlySet<string>;
 }
 
+/** How an unused volume was attached: the option that had it, and its other sub-keys. */
+export interface Former {
+  key: string;
+  options: string;
+}
+
 export function toConfig(options: Readonly<Record<string, unknown>>): Config {
   return Object.fromEntries(Object.entries(options).flatMap(([key, value]) => (typeof value === "string" || typeof value === "number" ? [[key, String(value)]] : [])));
 }

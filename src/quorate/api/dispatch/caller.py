@@ -34,6 +34,11 @@ class Caller:
         normal = normalize_path(path)
         return normal is not None and permissions.has_any(self._users, self.user, normal, privileges)
 
+    def may_within(self, path: str, *privileges: str) -> bool:
+        """Like `may`, but a privilege on something below ``path`` is enough."""
+        below = (each for each in self._users.acl if each.startswith(f"{path}/"))
+        return any(self.may(each, *privileges) for each in (path, *below))
+
     def for_listing(self) -> Caller:
         """Return a caller that reads user.cfg once, not for each entry. Keep it for one response only."""
         return replace(self, snapshot=self._users)

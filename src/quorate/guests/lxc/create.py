@@ -17,6 +17,7 @@ from quorate.base.packages import install_advice, missing_programs
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core import lifecycle
+from quorate.guests.core.config.nic_vlans import confine_new_nics
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.pool_limits.admission import admit_options
@@ -103,6 +104,7 @@ def create(
 ) -> None:
     """``template``: a volume ID or a path. ``values``: the options, with ``rootfs`` and `DEFAULTS`."""
     logins, file = logins or Logins(), GuestFile("", vmid)
+    values = confine_new_nics(values, {})
     needed = ["lxc-start", *(["newuidmap"] if is_true(values.get("unprivileged")) else [])]
     if programs := missing_programs(needed):
         host.out.warning(f"to start, CT {vmid} needs {install_advice(programs, host.node)}")

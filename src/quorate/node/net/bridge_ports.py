@@ -96,7 +96,7 @@ def attach(host: Host, port: Port) -> None:
     bridge = port.bridge
     if port.tag is not None and not is_aware:
         bridge = ensure_vlan_bridge(host, port.bridge, port.tag, bridge_mtu(host, port.bridge))
-    if port.trunks and not is_aware:
+    if not is_aware and any(last != NATIVE_VLAN for _, last in port.trunks):
         host.out.warning(f"'trunks' of '{port.name}' has no effect: bridge '{port.bridge}' is not VLAN-aware")
     link = ["ip", "link", "set", "dev", port.name]
     try:
@@ -148,14 +148,14 @@ def set_rate(host: Host, name: str, rate: float) -> None:
 
 
 def _set_vlans(host: Host, port: Port) -> None:
-    """Set the port's VLANs. Without a tag or trunks it carries all VLANs, which router VMs rely on."""
+    """Set the port's VLANs. Without a tag or trunks it carries all VLANs (decision 150)."""
     trunks = port.trunks or (() if port.tag is not None else ((NATIVE_VLAN + 1, MAX_VLAN),))
     native = port.tag or NATIVE_VLAN
     default = int(_sysfs(host, port.bridge, "bridge", "default_pvid").read_text())
     if default not in (0, native):
         host.run(["bridge", "vlan", "del", "dev", port.name, "vid", str(default)])
     add = ["bridge", "vlan", "add", "dev", port.name, "vid"]
-    for first, last in trunks:
+    for first, last in (span for span in trunks if span != (native, native)):
         host.run([*add, str(first) if first == last else f"{first}-{last}"])
     host.run([*add, str(native), "pvid", "untagged"])
 

@@ -65,4 +65,6 @@ def _with_vlans(host: Host, name: str, bridge: str, vlans: list[dict[str, Any]])
     trunks = tuple((entry["vlan"], entry.get("vlanEnd", entry["vlan"])) for entry in tagged)
     if native == 1 and trunks == ((2, 4094),):
         return Port(name, bridge)
-    return Port(name, bridge, None if native == 1 and trunks else native, trunks)
+    if native == 1:  # as a tag, it would leave the native network if the bridge stops being VLAN-aware
+        return Port(name, bridge, None, trunks or ((1, 1),))
+    return Port(name, bridge, native, trunks)

@@ -274,3 +274,10 @@ def test_flags_of_a_mounted_volume_apply_at_once(api, file, monkeypatch, old, ne
     stored = GuestFile(file.read_text())
     assert stored.current.values["mp0"] == (current or new)
     assert changes.pending_changes(stored) == ({"mp0": new} if current else {})
+
+
+def test_detached_mount_point_is_listed_with_its_former_options(api, file):
+    file.write_text(f"{CONFIG}mp3: {DISK},mp=/data,ro=1,size=1G\n")
+    put(api, delete="mp3")
+    former = {"former-key": "mp3", "former-options": "mp=/data,ro=1,size=1G"}
+    assert {"key": "unused0", "value": DISK, **former} in api("GET", f"{CT}/pending")

@@ -11,7 +11,7 @@ import { useRights } from "../../api/rights";
 import { current } from "../../api/session";
 import { useTasks } from "../../app/tasksContext";
 import { kindOf, type Kind } from "../../logic/guest";
-import { pendingConfig, type Config, type PendingConfig } from "../../logic/settings";
+import { pendingConfig, type Config, type Former, type PendingConfig } from "../../logic/settings";
 import type { Access } from "../../logic/vm/access";
 
 /** The start of the server's message for a change that it saved but could not apply to the running VM. */
@@ -25,6 +25,8 @@ export interface Vm {
   config: PendingConfig | undefined;
   /** The current and the pending options together. */
   taken: Config;
+  /** Of an `unusedN`; undefined if its volume was never attached, or that is not known. */
+  formerOf: (key: string) => Former | undefined;
   isLocked: boolean;
   readFailure: ApiFailure | undefined;
   /** Of the last change, which is pending now. */
@@ -64,6 +66,10 @@ export function useVmConfig(guest: Resource): Vm {
     access: { kind, vmid: id.vmid, isRoot: current()?.username === "root@pam", on: rights.on },
     config,
     taken: { ...config?.current, ...config?.next },
+    formerOf: (key) => {
+      const entry = data?.find((each) => each.key === key);
+      return entry?.["former-key"] === undefined ? undefined : { key: entry["former-key"], options: entry["former-options"] ?? "" };
+    },
     isLocked: config?.current["lock"] !== undefined,
     readFailure: failure,
     hotplugFailure: config?.pending.size ? hotplugFailure : undefined,

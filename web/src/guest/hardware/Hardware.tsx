@@ -39,7 +39,7 @@ export default function Hardware({ guest }: { guest: Resource }): ReactElement {
       {config && !vm.isLocked && addable.length > 0 && <AddMenu devices={addable} onSelect={setAdding} />}
       <VmSettings vm={vm} label="Hardware" settings={[...BOARD, ...deviceSettings(vm.taken)]} actions={actions} />
       {adding && <SettingDialog vm={vm} form={adding.form} submitLabel="Add" inTask={adding.allocates} onClose={close} />}
-      {asked?.action === "Attach" && <SettingDialog vm={vm} form={(taken) => attachForm(asked.device, taken)} submitLabel="Attach" requires={[asked.device]} onClose={close} />}
+      {asked?.action === "Attach" && <SettingDialog vm={vm} form={(taken) => attachForm(asked.device, taken, vm.formerOf(asked.device))} submitLabel="Attach" requires={[asked.device]} onClose={close} />}
       {asked && Dialog && <Dialog vm={vm} device={asked.device} onClose={close} />}
     </>
   );

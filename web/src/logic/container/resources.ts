@@ -1,7 +1,7 @@
 /* The lines of a container's Resources tab, the entries that can be added, and what can be done with each. */
 
 import { bytes } from "../format";
-import { field, input, NEW, option, phrase, subKey, subKeys, type Config, type Field, type Form, type PendingConfig, type Setting } from "../settings";
+import { field, input, NEW, option, phrase, subKey, subKeys, type Config, type Field, type Form, type Former, type PendingConfig, type Setting } from "../settings";
 import { cidr, integer, isIPv4, isIPv6, positive, type Check } from "../validation";
 import { mayChange, type Access } from "../vm/access";
 import { MAX_DISK_GIB, type Addable } from "../vm/deviceForms";
@@ -57,6 +57,7 @@ function interfaceFields(key: string, name?: string): Field[] {
     field("VLAN tag", "number", sub("tag"), { placeholder: "None", check: integer(1, 4094) }),
     field("Firewall", "switch", sub("firewall", "0"), { hint: "Apply the container's firewall rules to this interface." }),
     field("MAC address", "text", sub("hwaddr"), { isAdvanced: true, placeholder: "Generated" }),
+    field("Tagged VLANs", "text", sub("trunks"), { isAdvanced: true, hint: "For a router, such as 10;20." }),
     field("MTU", "number", sub("mtu"), { isAdvanced: true, placeholder: "The bridge's", check: integer(64, 65_535) }),
     field("Rate limit (MB/s)", "number", sub("rate"), { isAdvanced: true, placeholder: "None" }),
     field("Disconnected", "switch", sub("link_down", "0"), { isAdvanced: true }),
@@ -134,8 +135,16 @@ export const ADDABLE: readonly Addable[] = [
 ];
 
 /** Mount an unused volume again. */
-export function attachForm(key: string, taken: Config): Form {
-  return { title: `Attach ${key}`, fields: mountFields(NEW, true), create: () => ({ key: freeEntry("mp", taken), value: volumeOf(taken[key]) }) };
+export function attachForm(key: string, taken: Config, former?: Former): Form {
+  const [title, volume, fields] = [`Attach ${key}`, volumeOf(taken[key]), mountFields(NEW, true)];
+  if (!former) return { title, fields, create: () => ({ key: freeEntry("mp", taken), value: volume }) };
+  const value = `${volume},${former.options}`;
+  return {
+    title,
+    note: `It gets back the options that it had as ${former.key}: ${describeEntry(former.key, value)}`,
+    fields: fields.slice(0, 1).map((path) => ({ ...path, initial: subKeys(former.options)["mp"] })),
+    create: () => ({ key: former.key in taken ? freeEntry("mp", taken) : former.key, value }),
+  };
 }
 
 export function resourceSettings(taken: Config): Setting[] {

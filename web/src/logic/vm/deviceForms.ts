@@ -1,9 +1,9 @@
 /* The forms that add and edit a VM's devices. */
 
 import { formatOn } from "../guest";
-import { choice, field, input, NEW, STORAGE_TYPE, subKey, type Binding, type Choices, type Config, type Field, type Form, type Values } from "../settings";
+import { choice, field, input, NEW, STORAGE_TYPE, subKey, type Binding, type Choices, type Config, type Field, type Form, type Former, type Values } from "../settings";
 import { integer, positive } from "../validation";
-import { BUSES, deviceKeys, deviceKind, deviceLabel, freeSlot, NIC_MODELS, parseNic, prefixOf, printNic, volumeOf, withMedium } from "./devices";
+import { BUSES, describeDevice, deviceKeys, deviceKind, deviceLabel, freeSlot, NIC_MODELS, parseNic, prefixOf, printNic, volumeOf, withMedium } from "./devices";
 
 /** A pebibyte: more than any storage here can allocate. */
 export const MAX_DISK_GIB = 1_048_576;
@@ -112,12 +112,15 @@ export function deviceForm(key: string, value: string): Form | undefined {
   return own && { title: deviceLabel(key, value), fields: own };
 }
 
-export function attachForm(unused: string, taken: Config): Form {
+/** A disk with a `former` place is sent without options, so that the server restores them. */
+export function attachForm(unused: string, taken: Config, former?: Former): Form {
+  const volume = volumeOf(taken[unused]);
+  const slotOn = (bus: string): string | undefined => (former && prefixOf(former.key) === bus && !(former.key in taken) ? former.key : freeSlot(bus, taken));
   return {
     title: `Attach ${unused}`,
-    note: volumeOf(taken[unused]),
-    fields: [busField(usualBus(taken)), ...diskFields(NEW)],
-    create: (values) => ({ key: freeSlot(values["Bus"] ?? "", taken), value: volumeOf(taken[unused]) }),
+    note: former ? `It gets back the options that it had as ${former.key}: ${describeDevice(former.key, `${volume},${former.options}`)}` : volume,
+    fields: former ? [busField(prefixOf(former.key))] : [busField(usualBus(taken)), ...diskFields(NEW)],
+    create: (values) => ({ key: slotOn(values["Bus"] ?? ""), value: volume }),
   };
 }
 
@@ -182,7 +185,7 @@ function nicFields(key: string): Field[] {
   });
   const writeBridge: Binding["write"] = (draft, bridge) => {
     subKey(key, "bridge").write(draft, bridge);
-    if (bridge === "") subKey(key, "tag").write(draft, ""); // NAT has no VLANs
+    if (bridge === "") for (const name of ["tag", "trunks"]) subKey(key, name).write(draft, ""); // NAT has no VLANs
   };
   const isVirtio = (values: Values): boolean => values["Model"] === "virtio";
   const checkMac = (text: string): string | undefined =>
@@ -194,6 +197,7 @@ function nicFields(key: string): Field[] {
     field("MAC address", "text", part("mac"), { placeholder: "Generated", check: checkMac }),
     field("Firewall", "switch", subKey(key, "firewall", "0"), { hint: "Apply the VM's firewall rules to this card." }),
     field("Disconnected", "switch", subKey(key, "link_down", "0")),
+    field("Tagged VLANs", "text", subKey(key, "trunks"), { isAdvanced: true, hint: "For a router, such as 10;20-29.", when: (values) => values["Bridge"] !== "" }),
     field("Rate limit (MB/s)", "number", subKey(key, "rate"), { isAdvanced: true, placeholder: "Unlimited", check: positive(1e6) }),
     field("MTU", "number", subKey(key, "mtu"), { isAdvanced: true, hint: "1: the bridge's.", check: integer(1, 65_520), when: isVirtio }),
     field("Queues", "number", subKey(key, "queues"), { isAdvanced: true, check: integer(0, 64), when: isVirtio }),

@@ -6,7 +6,7 @@ import { get } from "../../api/client";
 import { asFailure } from "../../api/failure";
 import { useLatest, usePolled } from "../../api/hooks";
 import type { ResultOf } from "../../api/operations";
-import { useRights } from "../../api/rights";
+import { mayUseNat, useRights } from "../../api/rights";
 import { bytes } from "../../logic/format";
 import { ChoiceField } from "../fields";
 import { useAwaited } from "../useAwaited";
@@ -117,8 +117,9 @@ interface BridgeProps extends Picker {
   none?: string | undefined;
 }
 
-export function BridgeField({ node, preselect = false, none = "None (NAT, outgoing connections only)", onChange, ...field }: BridgeProps): ReactElement {
+export function BridgeField({ node, preselect = false, none, onChange, ...field }: BridgeProps): ReactElement {
   const rights = useRights();
+  const empty = none ?? (mayUseNat(rights) ? "None (NAT, outgoing connections only)" : "None");
   const { data, failure } = usePolled("/nodes/{node}/network", { node, type: "any_bridge" });
   const [choseNat, setChoseNat] = useState(false);
   const bridges = rights.isKnown ? data?.filter((row) => rights.within(`/sdn/zones/localnetwork/${row.iface}`, "SDN.Use")) : undefined;
@@ -133,7 +134,7 @@ export function BridgeField({ node, preselect = false, none = "None (NAT, outgoi
       }}
       choices={[
         ...(bridges ?? []).map((row): Choice => [row.iface, row.comments?.trim() ? `${row.iface} (${row.comments.trim()})` : row.iface]),
-        ["", isSettled || bridges ? none : "Loading …"],
+        ["", isSettled || bridges ? empty : "Loading …"],
       ]}
       hint={bridges?.length === 0 ? `${node} has no bridge that you may use.` : field.hint}
       fault={field.fault ?? (failure && `The bridges of ${node} could not be read: ${failure.message}`)}

@@ -38,7 +38,7 @@ def _list(ctx: Context, node: str, type: str | None = None) -> Page:  # noqa: A0
         if matches(interface, type)
         and (
             interface["type"] not in _BRIDGES
-            or caller.may(f"/sdn/zones/localnetwork/{interface['iface']}", "SDN.Use", "SDN.Audit")
+            or caller.may_within(f"/sdn/zones/localnetwork/{interface['iface']}", "SDN.Use", "SDN.Audit")
         )
     ]
     return Page(shown, 0, changes=network.difference)
@@ -126,7 +126,8 @@ OPERATIONS: Final = [
         },
         returns=Array(items=_INTERFACE, link="{iface}", has_changes=True),
         permission=All(
-            note="Only bridges with SDN.Use or SDN.Audit on /sdn/zones/localnetwork/BRIDGE are shown."
+            note="Only bridges with SDN.Use or SDN.Audit on /sdn/zones/localnetwork/BRIDGE, or on one of its"
+            " VLANs, are shown."
         ),
         proxyto_node=True,
     ),

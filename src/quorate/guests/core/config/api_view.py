@@ -8,6 +8,7 @@ from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.config.nic_vlans import as_sent
 from quorate.schema.formats import split_list
 
 _SWITCHES: Final = {
@@ -109,4 +110,4 @@ def _value(kind: str, key: str, text: str) -> object:
         return int(text) if re.fullmatch(r"\d{1,15}", text) else None
     if key in _NUMBERS[kind]:
         return text if re.fullmatch(r"\d{1,9}(\.\d+)?", text) else None
-    return text
+    return as_sent(key, text)

@@ -19,6 +19,7 @@ from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings
 from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError, LockError
+from quorate.cfs.guest_records.detached_disks import forget_deleted
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import encode
 from quorate.guests.core.config.reader import LABELS, ConfigReader
@@ -131,12 +132,15 @@ class ConfigStore(ConfigReader):
 
     def write(self, file: GuestFile) -> None:
         """Replace the config of a guest of this node; hold `lock`. Fails if another node has the VMID."""
+        text = file.to_text()
         try:
-            self.host.cfs.write(path_of(self.host.node, self.kind, self.vmid), encode(file.to_text()))
+            self.host.cfs.write(path_of(self.host.node, self.kind, self.vmid), encode(text))
         except CfsError as err:
             if isinstance(err.__cause__, OSError) and err.__cause__.errno == errno.EEXIST:
                 raise GuestError(taken(self.host, self.vmid)) from err
             raise GuestError(str(err)) from err
+        with suppress(CfsError):  # the config is written, and its next change repeats this
+            forget_deleted(self.host.cfs, self.vmid, text)
 
     def check_lock(self, file: GuestFile) -> None:
         """Raise if a running or interrupted operation has set the ``lock`` key."""

@@ -71,7 +71,7 @@ _NIC: Final = keyed(
         "gw": formatted("Default gateway for IPv4.", "ipv4"),
         "gw6": formatted("Default gateway for IPv6.", "ipv6"),
         "tag": count("VLAN.", maximum=4094),
-        "trunks": text("Tagged VLANs to pass, separated by semicolons.", r"[0-9]+(;[0-9]+)*"),
+        "trunks": text("Tagged VLANs to pass, such as 10;20. Default: none.", r"[0-9]+(;[0-9]+)*"),
         "mtu": count("MTU; at most that of the bridge, which is the default.", minimum=64, maximum=65535),
         "rate": amount("Limit in MB/s, for each direction."),
         "type": word("Type of the interface.", "veth"),

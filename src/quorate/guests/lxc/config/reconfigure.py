@@ -7,7 +7,11 @@ from contextlib import ExitStack
 from dataclasses import field
 
 from quorate.base.dataclass import dataclass
+from quorate.base.errors import raising
+from quorate.cfs.client import CfsError
+from quorate.cfs.guest_records.detached_disks import DetachedDisk, read_detached, write_detached
 from quorate.config.guest import GuestFile, is_true
+from quorate.guests.core.config.nic_vlans import confine_new_nics
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.pool_limits.admission import admit_edit
@@ -53,7 +57,7 @@ def change(
         if wanted.digest and wanted.digest != digest_of(config.read_content()):
             raise GuestError("checksum mismatch (file change by other user?)")
         authorize(file)
-        current = section_values(file.current)
+        current, before = section_values(file.current), changes.coming(file)
         with ExitStack() as undo:
             values = _prepared(host, vmid, file, wanted, undo)
             changes.put_pending(file, vmid, {**{key: current.get(key) for key in wanted.revert}, **values})
@@ -67,12 +71,32 @@ def change(
 
                 check_droppable(host, vmid, to_free)
             undo.pop_all()  # a write that reports an error may still have happened
+        _record_detached(host, vmid, before, changes.coming(file))
         config.write(file)
         volumes.free_volumes(host, to_free)
         if "hookscript" in values:
             hook_script(host, vmid).follow(file.current.values)
         if running:
             _apply_live(config, file, [key for key in changes.pending_changes(file) if key in values])
+
+
+def _record_detached(host: Host, vmid: int, before: Mapping[str, str], after: Mapping[str, str]) -> None:
+    """Remember the path and options of each mount point that a change removes."""
+
+    def mounts(conf: Mapping[str, str]) -> dict[str, DetachedDisk]:
+        found = {}
+        for key in (key for key in conf if key.startswith("mp")):
+            options = properties(conf[key], "volume")
+            volid = options.pop("volume", "")
+            found[volid] = DetachedDisk(
+                volid=volid, key=key, options=",".join(map("=".join, options.items()))
+            )
+        return found
+
+    if (old := mounts(before)).keys() != (attached := mounts(after)).keys():
+        with raising(GuestError, CfsError):
+            known = read_detached(host.cfs, vmid) | old
+            write_detached(host.cfs, vmid, {volid: known[volid] for volid in known if volid not in attached})
 
 
 def _prepared(
@@ -86,7 +110,8 @@ def _prepared(
             host.out.warning(f"cannot delete '{key}' - not set in current configuration!")
     staying = {key: value for key, value in coming.items() if key not in (*deleted, *wanted.revert)}
     staying |= {key: current[key] for key in wanted.revert if key in current}
-    values = prepare_values(host, {k: v for k, v in wanted.values.items() if v is not None}, staying)
+    sent = {key: value for key, value in wanted.values.items() if value is not None}
+    values = prepare_values(host, confine_new_nics(sent, staying), staying)
     for key in VOLUMES.intersection(values):  # the size of an existing volume is not the caller's to set
         values[key] = next(
             (old for old in (coming.get(key), current.get(key)) if old and _is_same(key, old, values[key])),

@@ -21,7 +21,7 @@ def default_boot(conf: Mapping[str, str]) -> str:
     if conf.get("bootdisk") in disks:
         disks = [conf["bootdisk"]]
     order = [*disks[:1], *cd_drives[:1], *[key for key in NICS if key in conf][:1]]
-    return _text(order) if order else ""
+    return order_text(order) if order else ""
 
 
 def updated_boot(
@@ -46,7 +46,11 @@ def updated_boot(
         is_new = _is_bootable_cd(after.get(key)) and not _is_bootable_cd(before.get(key))
         if is_new and key not in order and key not in reverted:
             order.append(key)
-    return None if order == old else _text(order)
+    return None if order == old else order_text(order)
+
+
+def order_text(order: list[str]) -> str:
+    return f"order={';'.join(order)}"
 
 
 def _is_disk(value: str) -> bool:
@@ -63,7 +67,3 @@ def _drive(value: str) -> Drive:
     """Parse leniently: a malformed drive must not block changes of other options."""
     options = properties(value, "file")
     return Drive(options.pop("file", ""), options)
-
-
-def _text(order: list[str]) -> str:
-    return f"order={';'.join(order)}"

@@ -13,6 +13,7 @@ from quorate.base.packages import install_advice, missing_programs
 from quorate.cfs.products import Product
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.cluster_defaults import styled_tags
+from quorate.guests.core.config.nic_vlans import confine_new_nics
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.boot_order import default_boot, updated_boot
 from quorate.guests.qemu.config.changes import FORCED, coming, put_pending
@@ -52,7 +53,7 @@ def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
         conf["boot"] = boot
     if windows_level(conf.get("ostype")):
         conf["machine"] = _pinned(host, conf.get("machine"), qemu_version(host))
-    return conf
+    return confine_new_nics(conf, {})
 
 
 def prepare_change(
@@ -73,7 +74,7 @@ def prepare_change(
         is_sent = "machine" in values and windows_level(before.get("ostype"))
         as_sent = _keeping_version(host, after, machine) if is_sent else None
         prepared |= {"machine": machine} if as_sent is None else as_sent
-    return prepared
+    return confine_new_nics(prepared, before)
 
 
 def warn_about_start(host: Host, vmid: int, conf: Mapping[str, str]) -> None:

@@ -12,6 +12,8 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
+from quorate.cfs.client import CfsError
+from quorate.cfs.guest_records.detached_disks import forget_deleted, read_detached, write_detached
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.config.sizes import parse_size, size_text
@@ -22,6 +24,7 @@ from quorate.guests.core.replicas.volume_changes import check_new_volumes
 from quorate.guests.core.volumes.backup_coverage import mark_unsaved
 from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.cloudinit.cloud_init import KEYS as CLOUD_INIT
+from quorate.guests.qemu.config import reattachment
 from quorate.guests.qemu.config.attachments import foreign_volumes, record_authorized
 from quorate.guests.qemu.config.changes import (
     FORCED,
@@ -104,7 +107,9 @@ def change(
         host.out.line(f"update VM {vmid}: {wanted.to_text()}")
         made: list[str] = []
         try:
-            values = prepare_change(host, file, wanted.values, wanted.delete, wanted.revert)
+            detached, former = read_detached(host.cfs, vmid), coming(file)
+            values = reattachment.with_former_options(detached, wanted.values)
+            values = prepare_change(host, file, values, wanted.delete, wanted.revert)
             admit_change(host, vmid, file, replace(wanted, values=values))
             known = [volid for _, volid in volumes(file.current.values)]
             values = with_volumes(host, vmid, values, made, known=known)
@@ -112,6 +117,10 @@ def change(
             mark_unsaved(host.cfs, vmid, file.current.values, values)
             before, foreign = waiting(file), foreign_volumes(vmid, file)
             put_pending(file, values, wanted.delete, wanted.revert)
+            is_boot_named = "boot" in (*wanted.keys, *wanted.revert)
+            if not is_boot_named and (boot := reattachment.former_boot(detached, former, coming(file))):
+                put_pending(file, {"boot": boot})
+            detached = reattachment.after_change(detached, former, coming(file))
             if authorize is not None and (added := foreign_volumes(vmid, file) - foreign):
                 record_authorized(host.cfs, vmid, added, foreign)
             if not FAST.issuperset((*values, *wanted.delete, *wanted.revert)):
@@ -133,6 +142,11 @@ def change(
         except BaseException:
             free_volumes(host, made)
             raise
+        try:
+            write_detached(host.cfs, vmid, detached)
+            forget_deleted(host.cfs, vmid, file.to_text())
+        except CfsError as err:
+            host.out.warning(f"the options of detached disks were not recorded: {err}")
         hooks.follow(host, vmid, file.current.values)
         free_volumes(host, doomed)
         if running:

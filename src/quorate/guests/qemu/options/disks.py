@@ -138,3 +138,8 @@ OPTIONS: Final[Parameters] = {
     ),
     **dict.fromkeys(UNUSED, _UNUSED),
 }
+
+
+def drive_keys(key: str) -> Parameters:
+    """Return the sub-keys that a drive such as ``scsi0`` can have."""
+    return _DRIVES[key.rstrip("0123456789")].keys

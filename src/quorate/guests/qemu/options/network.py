@@ -20,7 +20,7 @@ _NIC: Final = OptionString(
             "Bridge on the node. Without one the guest reaches the network by NAT.", r"[\w.-]{1,15}"
         ),
         "tag": count("VLAN.", maximum=4094),
-        "trunks": text("Tagged VLANs to pass, separated by semicolons.", RANGES),
+        "trunks": text("Tagged VLANs to pass, such as 10;20-29. Default: none.", RANGES),
         "firewall": switch("Apply the VM's firewall rules to this NIC."),
         "link_down": switch("Show the cable as unplugged."),
         "mtu": count("MTU of a virtio NIC; 1: that of the bridge.", maximum=65520),

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from quorate.api.operations.nodes.guest.common import DIGEST, host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import require_differences
-from quorate.api.operations.nodes.guest.pending import pending_operation
+from quorate.api.operations.nodes.guest.pending import pending_operation, with_former_options
 from quorate.api.operations.nodes.guest.status import may_read_environment
 from quorate.api.operations.nodes.lxc.common import API, ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
@@ -100,7 +100,7 @@ def _check(
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
     with refusing():
         content = ConfigStore(host_of(ctx), int(vmid), "lxc").read_content()
-    entries = pending_entries(GuestFile(decode(content), int(vmid)), "lxc")
+    entries = with_former_options(ctx, vmid, pending_entries(GuestFile(decode(content), int(vmid)), "lxc"))
     return [entry for entry in entries if entry["key"] != "env" or may_read_environment(ctx, vmid)]
 
 

@@ -14,9 +14,11 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.guest.common import host_of, refusing, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
+from quorate.api.operations.nodes.guest.network_rights import require_networks
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.base.dataclass import dataclass
 from quorate.guests.core.config.comparison import Refusal, settings_only
+from quorate.guests.core.config.nic_vlans import as_sent
 from quorate.guests.lxc.config.catalog import OPTIONS
 from quorate.guests.lxc.config.compared_config import IMAGE_KEYS, RAW, changed_raw_keys
 from quorate.guests.lxc.config.options import (
@@ -91,13 +93,13 @@ class OptionRights:
         elif (key not in OPTIONS or _ROOT_ONLY.fullmatch(key)) and old != new:
             raise _root_only(f"set '{key}'")
         self._require_own(_PRIVILEGES.get(key, "VM.Config.Options"))
-        if old == new:
+        if old == new or (old is not None and as_sent(key, old) == new):
             return None
         if key in VOLUMES:
             self._require_mount(*(MountPoint.parse(key, text) if text else None for text in (old, new)))
         elif key in NICS:
             for text in filter(None, (old, new)):
-                require_bridge(self.ctx, Nic.parse(key, text))
+                require_networks(self.ctx, Nic.parse(key, text).options)
         elif key == "startup":
             require_privilege(self.ctx, "/", "Sys.Modify")
         elif key == "tags":
@@ -202,18 +204,6 @@ def require_privileged(ctx: Context) -> None:
     """Authorize creating, cloning or restoring a container whose root is the node's root."""
     if ctx.user != ROOT and not Caller.of(ctx).may("/", "Sys.Modify"):
         raise ApiError(403, "Permission check failed (/, Sys.Modify) for a privileged container")
-
-
-def require_bridge(ctx: Context, nic: Nic) -> None:
-    """Require SDN.Use on the NIC's bridge, or on each VLAN of it that the NIC reaches."""
-    if ctx.user == ROOT or nic.bridge is None:
-        return
-    bridge = f"/sdn/zones/localnetwork/{nic.bridge}"
-    for path in (
-        bridge if nic.tag is None else f"{bridge}/{nic.tag}",
-        *(f"{bridge}/{v}" for v in nic.trunks),
-    ):
-        require_privilege(ctx, path, "SDN.Use")
 
 
 def _reattached(key: str, old: str | None, stored: str) -> str:

@@ -14,7 +14,7 @@ from quorate.api.operations.nodes.guest.common import (
     refusing,
     require_privilege,
 )
-from quorate.api.operations.nodes.guest.pending import pending_operation
+from quorate.api.operations.nodes.guest.pending import pending_operation, with_former_options
 from quorate.api.operations.nodes.qemu.clone import require_template
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import API, ONE, PATH, WORKING_STORAGE, run_task
@@ -135,7 +135,8 @@ def _set_in_task(
 
 
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
-    return pending_entries(GuestFile(decode(read_content(host_of(ctx), int(vmid))), int(vmid)))
+    file = GuestFile(decode(read_content(host_of(ctx), int(vmid))), int(vmid))
+    return with_former_options(ctx, vmid, pending_entries(file))
 
 
 def _resize(

@@ -13,9 +13,11 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.guest.common import host_of, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
+from quorate.api.operations.nodes.guest.network_rights import require_nat, require_networks
 from quorate.api.operations.nodes.storage.access import authorize, require_no_older_volumes
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.comparison import Refusal
+from quorate.guests.core.config.nic_vlans import as_sent
 from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.changes import FORCED, coming
@@ -86,7 +88,7 @@ def require_difference(
             return
         _require_policy(ctx, key, old, new)
         if new is not None:
-            _require_bridge(ctx, key, new)
+            _require_nic(ctx, key, old, new)
             for resource in resources_of(key, new, storage):
                 _require_resource(ctx, key, resource)
             if key in DRIVES and is_true(drive_of(key, new).options.get("shared")):
@@ -129,7 +131,7 @@ def require_change(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> 
                 continue
             _require_policy(ctx, key, effective.get(key), restored)
             if restored is not None:
-                _require_bridge(ctx, key, restored)
+                _require_nic(ctx, key, effective.get(key), restored)
                 _require_foreign(ctx, vmid, key, restored)
     removed = dict.fromkeys(key for key in deleted if key in effective)
     require_options(ctx, vmid, {**removed, **wanted.values}, before=effective)
@@ -185,7 +187,7 @@ def _require_inherited(
 ) -> None:
     """Authorize one option of a clone."""
     assert value is not None
-    _require_bridge(ctx, key, value)
+    _require_nic(ctx, key, None, value)
     _require_device(ctx, key, value)
     if key in (
         "args",
@@ -263,9 +265,13 @@ def _require_device(ctx: Context, key: str, value: str | None) -> None:
         require_privilege(ctx, f"/mapping/{mapped.kind}/{mapped.name}", "Mapping.Use")
 
 
-def _require_bridge(ctx: Context, key: str, value: str) -> None:
-    if key in NICS and (bridge := Nic.parse(value).bridge) is not None:
-        require_privilege(ctx, f"/sdn/zones/localnetwork/{bridge}", "SDN.Use")
+def _require_nic(ctx: Context, key: str, old: str | None, new: str) -> None:
+    if key not in NICS:
+        return
+    if (nic := Nic.parse(new)).bridge is not None:
+        require_networks(ctx, nic.options)
+    elif old is None or Nic.parse(old).bridge is not None:
+        require_nat(ctx)
 
 
 def _require_foreign(ctx: Context, vmid: str, key: str, value: str) -> None:
@@ -278,7 +284,7 @@ def _require_foreign(ctx: Context, vmid: str, key: str, value: str) -> None:
 def _is_same(key: str, old: str, new: str | None) -> bool:
     if key in DISKS and new is not None:
         return Drive.parse(old).with_options(size=None) == Drive.parse(new).with_options(size=None)
-    return old == new
+    return as_sent(key, old) == new
 
 
 def _tags(value: str | None) -> set[str]:
