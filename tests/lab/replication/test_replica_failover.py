@@ -117,7 +117,7 @@ def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     add_vm(cluster, undone, "local:0.0078125,format=qcow2")
     add_vm(cluster, running)
     add_vm(cluster, stopped)
-    add_vm(cluster, limited, job="--max_loss 5")
+    add_vm(cluster, limited, job="--max_loss 0")
     add_vm(cluster, changed, "local:0.0078125,format=qcow2")
     n1.systemctl("stop", "pvescheduler")  # it would follow each change within seconds
     for vmid in (running, stopped):
@@ -137,7 +137,7 @@ def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     assert re.search(rf"vm:{running}': the replica .* the writes of the last \d+ \w+ are missing", journal)
     wait_held(cluster, stopped, "older than its last stop")
     wait_held(cluster, undone, "rollback")
-    wait_held(cluster, limited, "limit of 5 s")
+    wait_held(cluster, limited, "limit of 0 s")
     wait_held(cluster, changed, "its replica lacks")
     assert "are missing" in sh(n2, f"pvesr accept-loss {limited}-0")
     assert "lacks virtio1" in sh(n2, f"pvesr accept-loss {changed}-0", fails=True)
