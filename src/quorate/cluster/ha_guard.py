@@ -73,7 +73,7 @@ def disarm(host: Host, mode: Mode, timeout: float = DISARM_SECONDS) -> bool:
 
     Raises ClusterError or CfsError.
     """
-    by_admin = read_manager(host).disarm is not None and ARM not in _queued(host)
+    by_admin = is_disarmed_by_admin(host)
     if not is_armed(host):
         return False
     if not by_admin:
@@ -125,6 +125,11 @@ def is_armed(host: Host) -> bool:
             if member.online and agent.state != "wait_for_agent_lock" and not stopped:
                 return True
     return False
+
+
+def is_disarmed_by_admin(host: Host) -> bool:
+    """Return whether a disarming has begun that no queued command ends. Raises CfsError."""
+    return read_manager(host).disarm is not None and ARM not in _queued(host)
 
 
 def has_master(manager: ManagerStatus) -> bool:

@@ -48,7 +48,9 @@ from quorate.tasks.worker import TaskInterrupted
 SERVICE_SECONDS: Final = 90.0
 QUORUM_SECONDS: Final = 60.0
 MEMBER_SECONDS: Final = 60.0
-MADE_ANEW: Final = frozenset({"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", "lrm_status", LEAVING_FILE})
+MADE_ANEW: Final = frozenset(
+    {"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", ssh.ROOT_KEY, "lrm_status", LEAVING_FILE}
+)
 """Files tied to the node's name, which are regenerated instead of moved."""
 SERVICES: Final = (
     "pvestatd",

@@ -72,6 +72,6 @@ def test_cluster_changes_reset_nobody(laboratories, tmp_path, allow_warnings):
         n1.systemctl("stop", "pve-ha-crm")
         wait_for(lambda: ha.manager_status(n1)["master_node"] == "n2", timeout=90, what="n2 to be the master")
         n1.systemctl("start", "pve-ha-crm")
-        change("delnode", "n2", "--renew-secrets", name="db")
+        change("delnode", "n2", name="db")
         assert n2.run(["test", "-e", "/run/watchdog-mux.active"], check=False).returncode == 1
         vm.check()

@@ -321,6 +321,7 @@ def test_files_move_but_for_those_about_the_name(node: Node) -> None:
     nodes = node.settings.mountpoint / "nodes"
     (nodes / "db/qemu-server").mkdir(parents=True)
     (nodes / "db/pve-ssl.pem").write_text("of db")
+    (nodes / "n2/ssh_root_key.pub").write_text("ssh-rsa A root@n2")
     node_rename.move_files(node.host, "n2", "db")
     found = {str(path.relative_to(nodes)): path.read_text() for path in nodes.rglob("*") if path.is_file()}
     assert found == {

@@ -142,14 +142,15 @@ _STEPS: Final[Mapping[str, Callable[[Host], None]]] = {
 @contextmanager
 def _ha_disarmed(host: Host) -> Iterator[None]:
     """As `ha_guard.ha_disarmed`, but recorded: nobody watches a renewal that the scheduler has started."""
-    if ha_guard.is_armed(host) and ha_guard.read_manager(host).disarm is None:
+    must_arm = ha_guard.is_armed(host) and not ha_guard.is_disarmed_by_admin(host)
+    if must_arm:
         with change_state(host.cfs) as state:
             state.disarmed = True
     try:
-        ha_guard.disarm(host, "freeze")
+        must_arm |= ha_guard.disarm(host, "freeze")
         yield
     finally:
-        if read_state(host.cfs).disarmed:
+        if must_arm or read_state(host.cfs).disarmed:
             _arm(host)
 
 
