@@ -20,8 +20,8 @@ interface Props {
 }
 
 const HINTS = {
-  pci: "A node may have several devices; a VM gets the first free one.",
-  usb: "One device for each node.",
+  pci: "A node may have several devices; a VM gets the first free one, and runs as root.",
+  usb: "One device for each node. A VM that has it runs as root.",
   dir: "One directory for each node. The guest can read and write it as root.",
 };
 /** What identifies a device besides its address and ID; it holds for the chosen device alone. */

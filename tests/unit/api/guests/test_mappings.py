@@ -147,6 +147,7 @@ def test_mapped_device_needs_mapping_use_to_be_added_removed_or_cloned(vm_admin,
     assert "Mapping.Use" in refusal(api, "PUT", f"{ONE}/config", user=BOB, delete=key)
     assert "Mapping.Use" in refusal(api, "POST", f"{ONE}/clone", user=BOB, newid="101")
     grant(api, path, "PVEMappingUser")
+    api("PUT", "/cluster/confinement", enabled="0")  # or the devices would need root's consent too
     api("POST", f"{ONE}/clone", user=BOB, newid="101")
     assert f"{key}: {value}\n" in text_of(api, 101)
     api("PUT", f"{ONE}/config", user=BOB, delete=key)

@@ -6,6 +6,7 @@ and the commands that print in a form of their own.
 
 from __future__ import annotations
 
+import json
 import sys
 import syslog
 from collections.abc import Iterator, Mapping, Sequence
@@ -143,6 +144,15 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
         )
     )
     yield remote_command(settings)
+    check = own_command(
+        settings,
+        "confinement check-storage",
+        "Used by other nodes - do not use manually.",
+        _check_storage,
+        ("storage",),
+        storage=String(description="ID of the storage.", format="pve-storage-id"),
+    )
+    yield replace(check, internal=True)
     yield own_command(settings, "nbdstop", "Used by migrations - do not use manually.", _stop_nbd)
     text = String(description="Whether it was so: 0 or 1.", pattern="[01]?")
     yield own_command(
@@ -160,6 +170,13 @@ def _tunnel(settings: Settings, params: dict[str, Any]) -> int:
 
     vmid = params.get("vmid")
     return serve(Host(settings=settings), int(vmid) if vmid else None)
+
+
+def _check_storage(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.guests.qemu.confinement.storage_needs import need_of_storage  # slow to import
+
+    print(json.dumps(need_of_storage(Host(settings=settings), params["storage"])))
+    return 0
 
 
 def _stop_nbd(settings: Settings, params: dict[str, Any]) -> int:

@@ -74,9 +74,8 @@ def reason_for_root(host: Host, vmid: int, conf: Mapping[str, str]) -> str | Non
         return SWITCHED_OFF
     if mode is Mode.AUTO and not is_enabled(host.cfs):
         return NOT_ENABLED
-    for first in (FIRST_UID, FIRST_TPM_UID) if tpm.KEY in conf else (FIRST_UID,):
-        if owner := _owner_of_uid(host.settings, first + vmid):
-            return f"its user ID {first + vmid} belongs to {owner}"
+    if need := need_of_id(host.settings, vmid, has_tpm=tpm.KEY in conf):
+        return f"its {need}"
     return "; ".join(_needs(host, conf, is_forced=mode is Mode.ON)) or None
 
 
@@ -91,6 +90,14 @@ def refusal(host: Host, conf: Mapping[str, str], *, is_confined: bool) -> str | 
             with suppress(FileNotFoundError):
                 if isinstance(location, File) and foreign_reference(location.path, drive.format, name.base):
                     return f"'{key}' refers to another file"
+    return None
+
+
+def need_of_id(settings: Settings, vmid: int, *, has_tpm: bool) -> str | None:
+    """Return why the user IDs of a VMID cannot be used. Raises OSError."""
+    for first in (FIRST_UID, FIRST_TPM_UID) if has_tpm else (FIRST_UID,):
+        if owner := _owner_of_uid(settings, first + vmid):
+            return f"user ID {first + vmid} belongs to {owner}"
     return None
 
 
@@ -119,6 +126,10 @@ def hotplug_obstacle(host: Host, key: str, value: str) -> str | None:
     return need_of_option(host, key, value)
 
 
+def is_written(drive: Drive) -> bool:
+    return not (drive.is_cdrom or any(is_true(drive.options.get(name)) for name in ("ro", "snapshot")))
+
+
 def _needs(host: Host, conf: Mapping[str, str], *, is_forced: bool) -> Iterator[str]:
     for key, value in sorted(conf.items()):
         if need := need_of_option(host, key, value, is_forced=is_forced):
@@ -138,7 +149,7 @@ def _need_of_drive(host: Host, drive: Drive, *, is_forced: bool) -> str | None:
             return need_of_image(host, location, name.owner)
         return None
     if isinstance(location, File) and (
-        need := need_of_file(location.path, is_written=_is_written(drive) and not name.is_base)
+        need := need_of_file(location.path, is_written=is_written(drive) and not name.is_base)
     ):
         return need
     if drive.format not in FORMATS or is_forced:
@@ -158,7 +169,7 @@ def _need_of_path(drive: Drive, *, is_forced: bool) -> str | None:
     is_generic = drive.file.startswith("/dev/sg") or path.is_char_device()
     if is_generic or (drive.file.startswith("/dev/") and is_true(drive.options.get("scsiblock"))):
         return "passes SCSI commands through"  # the kernel refuses UNMAP and reservations to other users
-    if path.is_absolute() and path.is_file() and (need := need_of_file(path, is_written=_is_written(drive))):
+    if path.is_absolute() and path.is_file() and (need := need_of_file(path, is_written=is_written(drive))):
         return need
     if is_forced:
         return None
@@ -166,10 +177,6 @@ def _need_of_path(drive: Drive, *, is_forced: bool) -> str | None:
         return "is neither a volume nor a path"
     # Nothing records that such a header cannot be trusted any more
     return None if drive.format == "raw" else f"is a {drive.format} image outside the storages"
-
-
-def _is_written(drive: Drive) -> bool:
-    return not (drive.is_cdrom or any(is_true(drive.options.get(name)) for name in ("ro", "snapshot")))
 
 
 def _owner_of_uid(settings: Settings, uid: int) -> str | None:

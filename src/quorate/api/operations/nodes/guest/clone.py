@@ -16,8 +16,10 @@ from quorate.node.host import Host
 from quorate.schema import Context, Handler
 
 
-def clone_handler(api: GuestApi, authorize: Callable[[Context, str, KeyValues, str | None], None]) -> Handler:
-    """``authorize`` gets the source's VMID and config section, and the storage. It raises ApiError."""
+def clone_handler(
+    api: GuestApi, authorize: Callable[[Context, str, str, KeyValues, str | None], None]
+) -> Handler:
+    """``authorize`` gets both VMIDs, the source's config section, and the storage. It raises ApiError."""
 
     def clone(
         ctx: Context,
@@ -44,7 +46,7 @@ def clone_handler(api: GuestApi, authorize: Callable[[Context, str, KeyValues, s
         if (why := taken(host, int(newid))) is not None:
             raise GuestError(f"unable to create {guest.config.label} {newid} - {why}")
         require_unclaimed(ctx, int(newid))
-        authorize(ctx, vmid, section_to_clone(guest.config.read(), snapname), storage)
+        authorize(ctx, vmid, newid, section_to_clone(guest.config.read(), snapname), storage)
         request = CloneRequest(
             name=name or hostname,
             description=description,

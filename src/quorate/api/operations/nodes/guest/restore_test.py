@@ -35,6 +35,7 @@ from quorate.tasks import start_worker
 def _start(
     ctx: Context, node: str, volume: str, storage: str | None = None, timeout: int = DEFAULT_TIMEOUT
 ) -> str:
+    from quorate.api.operations.nodes.qemu import root_consent
     from quorate.backup.restore_test import run
     from quorate.backup.restore_test.guest_types import TYPES
     from quorate.backup.restore_test.job import counts_for_guest
@@ -54,6 +55,8 @@ def _start(
         raise ApiError(
             400, VERIFICATION_FAILED, {"storage": f"'{storage}' lacks the content type '{content}'"}
         )
+    if content == "images":
+        root_consent.require_for_storages(ctx, str(name.vmid), [storage])
     host.cfs.require_quorate()
     store = store_of(host, volume, backup)
 

@@ -23,7 +23,7 @@ from quorate.guests.workflows.clone import section_to_clone
 from quorate.schema import NULL, Boolean, Context, Object, String
 
 
-def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) -> None:
+def _authorize(ctx: Context, vmid: str, _newid: str, source: KeyValues, storage: str | None) -> None:
     require_clone(ctx, int(vmid), compared_values(source), storage)
 
 

@@ -9,6 +9,7 @@ from quorate.api.operations.nodes.guest.clone import clone_handler
 from quorate.api.operations.nodes.guest.common import (
     host_of,
 )
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.common import API, VMID, run_task
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
 from quorate.config.keyvalue import KeyValues
@@ -29,8 +30,9 @@ from quorate.schema import (
 )
 
 
-def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) -> None:
+def _authorize(ctx: Context, vmid: str, newid: str, source: KeyValues, storage: str | None) -> None:
     require_clone(ctx, vmid, source.values, storage)
+    root_consent.require_for_clone(ctx, newid, source.values, storage)
 
 
 def require_template(ctx: Context, vmid: str, disk: str | None = None) -> None:

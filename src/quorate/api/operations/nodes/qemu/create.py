@@ -13,6 +13,7 @@ from quorate.api.operations.nodes.guest.creation import (
     in_pool,
 )
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import API, VMID, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_options
@@ -50,6 +51,7 @@ def _create(
     new.check(vmid, refused, is_template=bool(options.get("template")))
     values = {key: value for key, value in texts_of(options).items() if value}
     require_options(ctx, vmid, values, storage=storage, pool=pool)
+    root_consent.require_for_new_id(ctx, vmid)
     refuse_bad_values(values, {})
     host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
     if archive:

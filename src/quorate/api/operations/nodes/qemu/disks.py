@@ -11,12 +11,15 @@ from quorate.api.operations.nodes.guest.common import (
     SKIPLOCK,
     UPID,
     bandwidth_limit,
+    refusing,
     require_privilege,
 )
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, checked_host, run_task
 from quorate.api.operations.nodes.qemu.rights import require_disks
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.pool_limits.admission import admission, admitted
+from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.config.drives import DISKS, UNUSED
 from quorate.guests.qemu.importing.reassign import Slot, reassign_disk
 from quorate.guests.workflows.move_disk import move_disk
@@ -51,6 +54,7 @@ def _move(
         raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(("storage", "target-vmid"), text))
     authorize(ctx, storage, Access.ALLOCATE)
     require_disks(ctx, vmid, [disk])
+    root_consent.require_for_storages(ctx, vmid, [storage])
     work = partial(
         move_disk,
         disk=disk,
@@ -69,7 +73,10 @@ def _reassign(ctx: Context, source: Slot, target: Slot, *, skiplock: bool) -> st
         raise ApiError(400, VERIFICATION_FAILED, {"target-vmid": "must differ from the source VM"})
     require_privilege(ctx, f"/vms/{target.vmid}", "VM.Config.Disk")
     require_disks(ctx, str(source.vmid), [source.key])
-    checked_host(ctx, str(target.vmid))
+    with refusing():
+        value = read_config(checked_host(ctx, str(target.vmid)), source.vmid).current.values.get(source.key)
+    if value is not None:
+        root_consent.require_for_option(ctx, str(target.vmid), target.key, None, value)
 
     def work(host: Host, _vmid: int) -> None:
         with admission(host, target.vmid):

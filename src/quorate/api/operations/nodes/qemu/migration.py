@@ -11,6 +11,7 @@ from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
 from quorate.api.operations.nodes.guest.common import UPID, host_of, refusing
 from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.common import API
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
@@ -20,6 +21,7 @@ from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.local import local_guests
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import TYPES
+from quorate.guests.migration.disks import target_of
 from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing
@@ -153,6 +155,8 @@ def _migrate(
         situation = Situation.of(host, int(vmid))
         if situation.running and not (online or restart):
             raise MigrationError("can't migrate running VM without --online")
+    moved = {disk.storage for disk in situation.disks if disk.storage and not disk.shared}
+    root_consent.require_for_storages(ctx, vmid, {target_of(name, mapping) for name in moved} - moved, target)
     if online and not situation.running:
         host.out.error("VM isn't running. Doing offline migration instead.")
     caller = Caller.of(ctx)

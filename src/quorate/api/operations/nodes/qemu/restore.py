@@ -14,6 +14,7 @@ from quorate.api.operations.nodes.guest.backup_owners import is_claim, record_re
 from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import refused_differences
 from quorate.api.operations.nodes.guest.creation import in_pool
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.common import run_task
 from quorate.api.operations.nodes.qemu.rights import require_difference
 from quorate.api.operations.nodes.storage.access import authorize
@@ -53,6 +54,7 @@ def start_restore(
     options = replace(options, force=not is_new)  # not a VM that appears before the task starts
     if options.storage is not None:
         authorize(ctx, options.storage, Access.ALLOCATE)
+        root_consent.require_for_storages(ctx, vmid, [options.storage])
     path = resolve_archive(ctx, archive, int(vmid))
     claims_id = pool is not None and is_claim(ctx, int(vmid))
     with ExitStack() as stack:
@@ -96,8 +98,10 @@ class _CallerAuthority:
         try:
             if not old:
                 self.require_allocate()
-            for key in allocated:
-                authorize(self._ctx, Drive.parse(values[key]).file.partition(":")[0], Access.ALLOCATE)
+            storages = [Drive.parse(values[key]).file.partition(":")[0] for key in allocated]
+            for storage in storages:
+                authorize(self._ctx, storage, Access.ALLOCATE)
+            root_consent.require_for_storages(self._ctx, self._vmid, storages)
             rule = partial(require_difference, self._ctx, self._vmid, pool=self._pool)
             essential = [*allocated, *self._overrides] if old else wanted
             refusals = refused_differences(rule, baseline, wanted, essential=essential)

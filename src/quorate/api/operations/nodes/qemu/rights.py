@@ -14,6 +14,7 @@ from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.guest.common import host_of, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
 from quorate.api.operations.nodes.guest.network_rights import require_nat, require_networks
+from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.storage.access import authorize, require_no_older_volumes
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.comparison import Refusal
@@ -93,6 +94,7 @@ def require_difference(
                 _require_resource(ctx, key, resource)
             if key in DRIVES and is_true(drive_of(key, new).options.get("shared")):
                 require_no_older_volumes(ctx, int(vmid))
+            root_consent.require_for_option(ctx, vmid, key, old, new, storage)
 
 
 def review_rollback(
@@ -133,6 +135,7 @@ def require_change(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> 
             if restored is not None:
                 _require_nic(ctx, key, effective.get(key), restored)
                 _require_foreign(ctx, vmid, key, restored)
+                root_consent.require_for_option(ctx, vmid, key, effective.get(key), restored)
     removed = dict.fromkeys(key for key in deleted if key in effective)
     require_options(ctx, vmid, {**removed, **wanted.values}, before=effective)
 
