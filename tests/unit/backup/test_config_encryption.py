@@ -11,6 +11,7 @@ from quorate.backup import config_key
 from quorate.backup.disaster.inventory import Inventory
 from quorate.base.settings import Settings
 from quorate.cli.commands import pmxcfs_backup
+from quorate.doctor.checks.backup import check_backups
 from quorate.node.host import Host
 from tests.unit.backup.backup_world import api as api, world as world
 
@@ -81,3 +82,14 @@ def test_recovery_without_the_key_uses_no_older_plain_dump(world, dump):
     (cluster,) = Inventory(host, "nas").clusters()
     assert (cluster.config, "add-key" in cluster.warnings[0]) == (None, True)
     assert Inventory(host, "nas", until=1_600_000_000).clusters()[0].config is not None
+
+
+def test_doctor_asks_for_each_new_keys_sheet(world, dump):
+    def codes():
+        return [each.kind.name for each in check_backups(Host(settings=world.api.settings, node="n1"))]
+
+    assert codes() == ["REPOSITORY_PASSWORD"]
+    assert (run(world.api.settings, "confirm-sheet"), codes()) == (0, [])
+    (world.mount / config_key.KEY_FILE).unlink()
+    world.back_up(cluster_config=1)
+    assert codes() == ["REPOSITORY_PASSWORD"]

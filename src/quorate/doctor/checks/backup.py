@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from quorate.access.directory import directory_of
+from quorate.backup import config_key
 from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.options import Options, job_target
@@ -49,6 +50,12 @@ def check_backups(host: Host) -> list[Trouble]:
         troubles += _job_troubles(host, jobs, guests)
         troubles += _exclusions(host, jobs, guests)
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
+    if config_key.is_unconfirmed(host.cfs):
+        confirm = manual("once you have stored that sheet", "pmxcfs-backup confirm-sheet")
+        evidence = "nobody has confirmed a copy of the key that encrypts the saved configuration"
+        troubles.append(
+            Trouble(Kind.REPOSITORY_PASSWORD, evidence, ("pmxcfs-backup recovery-sheet", confirm), CLUSTER)
+        )
     return [*troubles, *_stale_locks(host), *_test_leftovers(host), *_damaged_owners(host)]
 
 
