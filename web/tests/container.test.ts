@@ -31,7 +31,8 @@ describe("a container's resources", () => {
   });
 
   it("say which mount points a backup leaves out", () => {
-    expect(describeEntry("mp0", CONFIG["mp0"] ?? "")).toBe("/srv from local:100/vm-100-disk-1.raw, 1.0 GiB, not in backups, acl=1");
+    expect(describeEntry("mp0", CONFIG["mp0"] ?? "")).toBe("/srv from local:100/vm-100-disk-1.raw, 1.0 GiB, acl=1");
+    expect(describeEntry("mp0", `${CONFIG["mp0"] ?? ""},backup=0`)).toContain("not in backups");
     expect(describeEntry("mp10", CONFIG["mp10"] ?? "")).toContain("not in backups");
     expect(describeEntry("rootfs", CONFIG["rootfs"] ?? "")).not.toContain("backups");
   });
@@ -43,9 +44,10 @@ describe("a container's resources", () => {
 
   it("are added in the first free slot, a new volume with backups", () => {
     const [volume, nic] = ADDABLE.map(({ form }) => form(CONFIG));
-    expect(changes(volume, { Storage: "tank", "Path in the container": "/data" })).toEqual({ mp1: "tank:8,mp=/data,backup=1" });
+    expect(changes(volume, { Storage: "tank", "Path in the container": "/data" })).toEqual({ mp1: "tank:8,mp=/data" });
+    expect(changes(volume, { Storage: "tank", "Path in the container": "/data", "Include in backups": "0" })).toEqual({ mp1: "tank:8,mp=/data,backup=0" });
     expect(changes(nic, { Bridge: "vmbr1" })).toEqual({ net1: "name=eth1,bridge=vmbr1,ip=dhcp" });
-    expect(changes(attachForm("unused0", CONFIG), { "Path in the container": "/old" })).toEqual({ mp1: "local:100/vm-100-disk-2.raw,mp=/old,backup=1" });
+    expect(changes(attachForm("unused0", CONFIG), { "Path in the container": "/old" })).toEqual({ mp1: "local:100/vm-100-disk-2.raw,mp=/old" });
   });
 
   it("are not the same once a slot has another volume", () => {

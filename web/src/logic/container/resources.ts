@@ -69,7 +69,7 @@ function mountFields(key: string, isVolume: boolean): Field[] {
   const isRoot = key === "rootfs";
   const fields = [
     !isRoot && field("Path in the container", "text", sub("mp"), { isRequired: true, placeholder: "/srv/data", check: absolute }),
-    !isRoot && isVolume && field("Include in backups", "switch", sub("backup", "0"), { initial: "1" }),
+    !isRoot && isVolume && field("Include in backups", "switch", sub("backup", "1")),
     field("Read-only", "switch", sub("ro", "0")),
     isVolume
       ? field("Include in replication", "switch", sub("replicate", "1"), { isAdvanced: true })

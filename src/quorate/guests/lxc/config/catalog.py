@@ -53,7 +53,7 @@ _MOUNT_POINT: Final = keyed(
     {
         **_MOUNT_KEYS,
         "mp": String(description="Directory in the container."),
-        "backup": switch("Include the volume in backups.", False),
+        "backup": switch("Include the volume in backups.", True),
         "keepattrs": switch("Give the mounted directory the owner and mode of the one it covers.", False),
     },
     "volume",
