@@ -7,7 +7,7 @@ from typing import Final
 
 _MACHINE_STATE: Final = r"""
     (?: priv/(?:lock|jobs|upgrades|pool-identities) | ha/(?:timers|recovered|powered-off)
-      | backup-(?:owners|postponed) | confinement/images | loose-volumes | pool-usage | recovery
+      | backup-(?:owners|postponed) | cloud-init | confinement/images | loose-volumes | pool-usage | recovery
       | detached-disks | replica-(?:losses|marks)
       | storage-identity
       | nodes/[^/]+/(?:replicas|left-disks|left-snapshots|released-volumes|restoring|storage-identity) )/.*

@@ -88,6 +88,7 @@ RECORDS: Final = (
     Row("backup-postponed/{vmid}.*"),
     Row("backup-status/{vmid}.restore-test", node_key="node"),
     Row("backup-status/{vmid}.json", node_key="node"),
+    Row("cloud-init/{vmid}.json"),
     Row("confinement/{vmid}"),
     Row("confinement/images/{vmid}", Fate.KEEP),
     Row(detached_disks.PATH),

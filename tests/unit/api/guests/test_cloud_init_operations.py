@@ -249,3 +249,37 @@ def test_setting_the_same_password_keeps_its_hash(api):
         api("PUT", f"{VM}/config", cipassword=password)
         hashes += re.findall(r"cipassword: (\$5\$.*)", text_of(api))
     assert hashes[0] == hashes[1] != hashes[2]
+
+
+def set_node_dns(api, number):
+    api.settings.at("/etc").mkdir(exist_ok=True)
+    servers = f"nameserver 10.0.{number}.1\nnameserver 10.0.{number}.2\n"
+    api.settings.at("/etc/resolv.conf").write_text(f"search site{number}.example\n{servers}")
+
+
+@pytest.mark.parametrize("lost", [VOLUME, "/etc/pve/cloud-init/100.json"])
+@pytest.mark.parametrize(
+    "options", [{}, {"citype": "configdrive2"}, {"ostype": "win11"}, {"searchdomain": "own"}]
+)
+def test_instance_id_survives_other_dns_settings_of_the_node(api, lost, options):
+    def written():
+        api("PUT", f"{VM}/cloudinit")
+        return re.findall(rb"[0-9a-f]{40}(?=[\n\"])", api.settings.at(VOLUME).read_bytes())[0]
+
+    store_vm(api, net0="virtio=BC:24:11:00:00:01", ipconfig0="ip=10.9.0.5/24", **options)
+    set_node_dns(api, 1)
+    first = written()
+    api.settings.at(lost).unlink()  # after a failover, or when an older version wrote the drive
+    set_node_dns(api, 2)
+    assert written() == first
+    api("PUT", f"{VM}/config", ciuser="ops")
+    assert written() != first
+    assert "10.0.2.1" in api("GET", f"{VM}/cloudinit/dump", type="network")
+
+
+def test_vm_that_gives_up_its_own_name_server_gets_the_nodes(api):
+    store_vm(api, nameserver="192.0.2.53")
+    set_node_dns(api, 1)
+    regenerate(api)
+    api("PUT", f"{VM}/config", delete="nameserver")
+    assert b"10.0.1.1" in regenerate(api, "network-config")

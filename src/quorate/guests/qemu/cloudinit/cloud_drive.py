@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.cfs.client import CfsError
 from quorate.config.lines import decode, split_mark
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, documents
+from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, documents, instance_id
 from quorate.guests.qemu.cloudinit.cloud_options import stored_problems
 from quorate.guests.qemu.cloudinit.cloud_record import (
     Difference,
@@ -24,6 +25,7 @@ from quorate.guests.qemu.cloudinit.cloud_record import (
     with_record,
 )
 from quorate.guests.qemu.cloudinit.disc_image import disc_image
+from quorate.guests.qemu.cloudinit.inherited_dns import dns_on_drive, record_dns, recorded_dns
 from quorate.guests.qemu.config.drives import Drive, drives, is_own_disk
 from quorate.guests.qemu.qmp.monitor import MonitorError, ask
 from quorate.node.host import Host
@@ -77,13 +79,18 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
         if own:
             for problem in stored_problems(conf):
                 host.out.warning(problem)
+            around = _as_seen(host, conf, surroundings(host, vmid, conf))
             with tempfile.NamedTemporaryFile(prefix="cloudinit-") as file:
-                file.write(_volume_content(host, vmid, conf))
+                file.write(_volume_content(conf, around))
                 file.truncate(SIZE)  # the zeros erase the end of longer, earlier data
                 for drive in own.values():
                     _recreate_if_missing(host, vmid, drive)
                     Storages(host).copy(file.name, drive.file, format="raw")
-    except (StorageError, ValueError, OSError) as err:
+            try:
+                record_dns(host.cfs, conf, around)
+            except CfsError as err:  # the drive has the settings too, so this must not stop a start
+                host.out.warning(f"the DNS settings of VM {vmid} are not recorded for a failover: {err}")
+    except (CfsError, StorageError, ValueError, OSError) as err:
         raise GuestError(f"unable to write the cloud-init data of VM {vmid}: {err}") from err
     return [*own]
 
@@ -113,28 +120,33 @@ def differences(
         around = _node_surroundings(host, vmid)
         with suppress(StorageError):
             around = surroundings(host, vmid, current)
-        return list(compare(_record(host, current, around), coming))
+        volume = _read_volume(host, vmid, current)
+        return list(compare(read_record(volume, current, dns_on_drive(volume, current, around)), coming))
     except (StorageError, ValueError) as err:
         raise GuestError(f"unable to read the cloud-init drive of VM {vmid}: {err}") from err
 
 
-def _volume_content(host: Host, vmid: int, conf: Mapping[str, str]) -> bytes:
-    around = _with_id_scheme(host, conf, surroundings(host, vmid, conf))
+def _volume_content(conf: Mapping[str, str], around: Surroundings) -> bytes:
     content = with_record(disc_image(*disc(conf, around)), Record(inputs_of(conf), around.legacy_id))
     if len(content) > SIZE:
         raise ValueError(f"they take {len(content)} bytes, but the drive has {SIZE}: shorten the snippets")
     return content
 
 
-def _with_id_scheme(host: Host, conf: Mapping[str, str], around: Surroundings) -> Surroundings:
-    """Compute the instance ID as it was computed for the data that the guest has seen."""
-    return replace(around, legacy_id=_record(host, conf, around).legacy_id)
+def _as_seen(host: Host, conf: Mapping[str, str], around: Surroundings) -> Surroundings:
+    """Keep the instance ID that the guest has seen, unless the VM's own options or snippets have changed."""
+    volume = _read_volume(host, around.vmid, conf)
+    record = read_record(volume, conf, seen := dns_on_drive(volume, conf, around))
+    seen = replace(seen, legacy_id=record.legacy_id)
+    if record.inputs == inputs_of(conf) and instance_id(conf, seen).encode() in volume:
+        return seen
+    return recorded_dns(host.cfs, conf, replace(around, legacy_id=record.legacy_id))
 
 
-def _record(host: Host, conf: Mapping[str, str], around: Surroundings) -> Record:
+def _read_volume(host: Host, vmid: int, conf: Mapping[str, str]) -> bytes:
     """An unreadable volume is an error: a wrong guess would cost the guest its host keys."""
     storages, content = Storages(host), b""
-    if (drive := next(iter(_own_drives(around.vmid, conf).values()), None)) is not None:
+    if (drive := next(iter(_own_drives(vmid, conf).values()), None)) is not None:
         with suppress(VolumeMissingError):
             image_format = storages.info(drive.file).format
             with (
@@ -142,7 +154,7 @@ def _record(host: Host, conf: Mapping[str, str], around: Surroundings) -> Record
                 qemu_img.explaining(f"unable to read '{drive.file}'"),
             ):
                 content = qemu_img.read_start(filename(location), image_format, SIZE)
-    return read_record(content, conf, around)
+    return content
 
 
 def _own_drives(vmid: int, conf: Mapping[str, str]) -> dict[str, Drive]:
@@ -204,8 +216,8 @@ def dump(host: Host, vmid: int, conf: Mapping[str, str], part: str, *, password:
 
     ``password``: shown instead of the real one.
     """
-    with raising(GuestError, StorageError, ValueError):
-        around = _with_id_scheme(host, conf, surroundings(host, vmid, conf))
+    with raising(GuestError, CfsError, StorageError, ValueError):
+        around = _as_seen(host, conf, surroundings(host, vmid, conf))
         text = documents(conf, around, shown_password=password)[part]
     return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
