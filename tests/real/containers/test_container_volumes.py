@@ -116,6 +116,14 @@ def test_full_clone_has_the_same_files_and_its_own_identity(node):
     assert node.inside(DESCRIBE, 101) == node.inside(DESCRIBE)
 
 
+def test_clone_gets_its_own_ssh_host_keys(node):
+    node.create(rootfs="disks:0.02", ostype="debian")
+    node.inside("mkdir -p etc/ssh; echo 12.5 > etc/debian_version; echo old > etc/ssh/ssh_host_ed25519_key")
+    node.call("POST", "clone", newid="101")
+    assert "PRIVATE KEY" in node.inside("cat etc/ssh/ssh_host_ed25519_key", 101)
+    assert node.inside("cat etc/ssh/ssh_host_ed25519_key") == "old\n"
+
+
 def test_failed_clone_leaves_nothing(node):
     node.create(rootfs="disks:0.02", mp0="disks:0.02,mp=/data")
     sh(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import Final
 
 from quorate.base.dataclass import dataclass
@@ -19,7 +20,8 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.snapshots import BOOKKEEPING, copy_raw_lines
 from quorate.guests.lxc import setup
 from quorate.guests.lxc.config.idmap import id_map
-from quorate.guests.lxc.config.options import UNUSED, MountPoint, mount_points, nics
+from quorate.guests.lxc.config.options import UNUSED, MountPoint, hostname, mount_points, nics
+from quorate.guests.lxc.credentials import Logins, preparing_identity
 from quorate.guests.lxc.disks import mounts
 from quorate.guests.lxc.disks.snapshots import mark_unmounted, snapshot_blocker
 from quorate.guests.lxc.disks.tree_copy import copy_volume
@@ -28,6 +30,7 @@ from quorate.guests.lxc.disks.volumes import (
     check_storage,
     failing,
 )
+from quorate.guests.lxc.jail.confined import run_confined
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
@@ -196,5 +199,12 @@ def _copy(
 def _give_identity(host: Host, vmid: int, section: KeyValues) -> None:
     points = list(mount_points(section.values))
     if section.values.get("ostype") != "unmanaged" and not points[0].read_only:
-        with mounts.mounted(host, vmid, section) as root:
-            setup.after_clone(host, vmid, section.values, root, id_map(section))
+        with (
+            preparing_identity(host, hostname(vmid, section.values), Logins()) as identity,
+            mounts.mounted(host, vmid, section) as root,
+        ):
+            ids = id_map(section)
+            has_sshd = run_confined(root, ids, Path("/etc/ssh").is_dir)
+            setup.after_clone(host, vmid, section.values, root, ids, identity(has_sshd))
+    else:
+        host.out.line(f"CT {vmid} is unmanaged or read-only, so it keeps any SSH host keys of its source")

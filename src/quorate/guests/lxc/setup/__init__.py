@@ -56,9 +56,11 @@ def rewrite_network(host: Host, vmid: int, values: Mapping[str, str], pid: int, 
     run_setup(host, vmid, values, pid, id_map, Occasion.HOTPLUG)
 
 
-def after_clone(host: Host, vmid: int, values: Mapping[str, str], root: Path, id_map: IdMap) -> None:
-    """Have a clone generate its own machine ID."""
-    run_setup(host, vmid, values, root, id_map, Occasion.CLONE)
+def after_clone(
+    host: Host, vmid: int, values: Mapping[str, str], root: Path, id_map: IdMap, identity: Identity
+) -> None:
+    """Give a clone its own SSH host keys and machine ID."""
+    run_setup(host, vmid, values, root, id_map, Occasion.CLONE, identity=identity)
 
 
 def run_setup(

@@ -84,7 +84,11 @@ def _steps(distribution: Distribution, occasion: Occasion, own: Identity) -> lis
         case Occasion.RESTORE:
             return [distribution.fix_template]
         case Occasion.CLONE:
-            return [partial(identity.clear_machine_id, tree, clone=True)]
+            return [
+                distribution.renew_secrets,
+                partial(identity.clear_machine_id, tree, clone=True),
+                partial(identity.replace_host_keys, tree, own),
+            ]
         case Occasion.START:
             return [
                 *configure,
