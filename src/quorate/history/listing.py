@@ -18,6 +18,7 @@ from quorate.config.backup.status import origin_path
 from quorate.config.maintenance.fields import parse_object
 from quorate.history.edits import Span, difference, printable, spans
 from quorate.revisions.database import Database, HistoryError, Row, below, contents, get_meta
+from quorate.revisions.destructions import is_destruction
 from quorate.revisions.events import BEGINNING
 from quorate.revisions.gaps import CLOCK_MARGIN
 from quorate.revisions.paths import guest_config, guest_of
@@ -110,14 +111,6 @@ def destroyed(db: Database, vmids: Iterable[int]) -> set[int]:
         f" ORDER BY {true_time('vmid = ?')} DESC, version DESC, new IS NULL LIMIT 1"
     )
     return {vmid for vmid in vmids if any(map(is_destruction, db.execute(query, (vmid, vmid))))}
-
-
-def is_destruction(revision: Row) -> bool:
-    """Both quorate and Proxmox VE lock a guest's config in this way before they delete it."""
-    return (
-        revision["new"] is None
-        and re.search(rb"(?m)^lock: destroyed$", contents(revision)[0] or b"") is not None
-    )
 
 
 def is_other_guest(identity: Row) -> bool:

@@ -15,13 +15,14 @@ from quorate.history import peers
 from quorate.history.edits import Edit, printable, subject_of
 from quorate.history.files import read_file
 from quorate.history.grants import access_given, granted_guests, without_grants
-from quorate.history.listing import destroyed, is_destruction, is_other_guest, true_time
+from quorate.history.listing import destroyed, is_other_guest, true_time
 from quorate.history.outcome import Outcome, outcome
 from quorate.history.renames import Renames
 from quorate.history.reused_names import NAMING_GUESTS, added_numbers
 from quorate.history.undo import Applier, from_json, to_json
 from quorate.node.host import Host
-from quorate.revisions.database import Database, HistoryError, Row, contents, opened
+from quorate.revisions.database import Database, HistoryError, contents, opened
+from quorate.revisions.destructions import was_destroyed
 from quorate.revisions.gaps import dropped_revisions
 from quorate.revisions.paths import guest_config, guest_of
 from quorate.revisions.verdicts import DROPPED
@@ -29,7 +30,7 @@ from quorate.revisions.verdicts import DROPPED
 SETTLED_PER_NOTICE: Final = 50
 _REPLACED: Final = (
     "guest {} was destroyed and is back, but its disks are gone or those of the new guest that had taken"
-    " its ID: do not start it, or let its users reach it, before you have corrected its config"
+    " its ID: it does not start until you have corrected its config and dismissed this change"
 )
 
 
@@ -90,7 +91,7 @@ def local_losses(db: Database) -> list[Loss]:
         ).fetchone()
         edit = Edit(row["path"], contents(base)[0] if base else None, contents(row)[0])
         keys: tuple[tuple[str, int], ...] = ((row["path"], row["previous"]),)
-        is_destroyed = guest_config(row["path"]) is not None and _was_destroyed(db, row)
+        is_destroyed = guest_config(row["path"]) is not None and was_destroyed(db, row)
         if left := found.get(subject := (row["gap"], subject_of(row["path"]))):
             edit, keys = edit._replace(source=left.edit.source, moved_from=left.edit.path), keys + left.keys
             is_destroyed |= left.is_destroyed
@@ -206,13 +207,3 @@ def _named_guests(edit: Edit) -> set[int]:
     if not NAMING_GUESTS.fullmatch(edit.path):
         return {vmid} if (vmid := guest_of(edit.path)) else set()
     return added_numbers(edit.source, edit.target)
-
-
-def _was_destroyed(db: Database, row: Row) -> bool:
-    """Return whether this node's side has destroyed the guest that the winner has at this path."""
-    deletions = db.execute(
-        "SELECT * FROM revisions WHERE vmid = :vmid AND new IS NULL AND path LIKE 'nodes/%' AND gap = 0"
-        " AND previous IS NOT NULL AND id BETWEEN :base AND :id",
-        dict(row),
-    )
-    return any(map(is_destruction, deletions))

@@ -107,12 +107,15 @@ def open_gaps(db: Database) -> list[Row]:
     return db.execute("SELECT * FROM gaps WHERE NOT is_closed ORDER BY start = 0, id").fetchall()
 
 
-def dropped_revisions(db: Database) -> list[Row]:
-    """Return those whose old content a merge has dropped, and that nobody has dealt with."""
+def dropped_revisions(db: Database, *, or_open: bool = False) -> list[Row]:
+    """Return those whose old content a merge has dropped, and that nobody has dealt with.
+
+    ``or_open``: also those for which that is not decided yet.
+    """
     rows = db.execute(
-        "SELECT * FROM revisions r WHERE verdict IN (?, ?) AND NOT EXISTS"
+        "SELECT * FROM revisions r WHERE verdict IN (?, ?, ?) AND NOT EXISTS"
         " (SELECT 1 FROM settled s WHERE s.path = r.path AND s.version = r.previous)",
-        (DROPPED, POSSIBLE),
+        (DROPPED, POSSIBLE, OPEN if or_open else None),
     ).fetchall()
     return [row for row in rows if not _has_returned(db, row)]
 

@@ -83,7 +83,9 @@ def test_killed_restore_leaves_no_partial_root_in_the_place_of_a_lost_one(node, 
     sh(node, f"pct restore 100 {DUMP}/*.tar --force 1 --start 1")
     assert ct.sh("cat /data/file") == "saved"
     assert "unused" not in ct.config()
-    sh(node, "pct rescan --vmid 100")  # so that the volumes of the killed restore are destroyed too
+    sh(node, "pct rescan --vmid 100")
+    for key in [key for key in ct.config() if key.startswith("unused")]:  # left by the killed restore
+        ct.pct("set", "--delete", key)
 
 
 def test_full_target_and_killed_worker_leave_the_container_running_and_old_backups_alone(node, ct):

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from lab import wait_for
+from lab.guests.debian_container import ensure_busybox_template
 from lab.storage.btrfs import mount_btrfs
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
 from tests.lab.replication.support_replication import (
     ReplicatedVM,
     fail_over_container_and_migrate_back,
@@ -95,6 +97,34 @@ def test_job_deletes_its_replica_but_no_copy_or_other_name_of_it(nodes):
         assert [snapshots(node, copy) for node in nodes] == [[snapshot]] * 2
     finally:
         sh(n1, "pvesm remove hdd; pvesm remove alias")
+
+
+@pytest.mark.long
+def test_migration_without_a_job_keeps_the_volume_with_an_admins_snapshot(nodes, allow_warnings):
+    allow_warnings("outdated copy|has migrated without")
+    n1, n2 = nodes
+    disk, path = "btrfs:150/vm-150-disk-0.raw", "/mnt/btrfs/images/150/vm-150-disk-0"
+    sh(n1, "qm create 150 --memory 32 --kvm 0 --cpu qemu64 --virtio0 btrfs:0.01; qm start 150")
+    sh(n1, f"btrfs subvolume snapshot -r {path} {path}@monday")
+    sh(n1, "qm migrate 150 n2 --online --with-local-disks")
+    assert snapshots(n1, disk) == ["monday"]
+    sh(n2, "qm stop 150; cd /etc/pve/nodes; mv n2/qemu-server/150.conf n1/qemu-server/")
+    assert "an outdated copy" in sh(n1, "qm start 150", fails=True)
+    sh(n1, "cd /etc/pve/nodes; mv n1/qemu-server/150.conf n2/qemu-server/")
+    sh(n2, "qm migrate 150 n1")
+    sh(n1, "qm start 150; qm stop 150; qm destroy 150")
+    assert snapshots(n1, disk) == ["monday"]
+    sh(n1, f"pvesm free {disk}")
+
+    upload_template(n1, ensure_busybox_template(), BUSYBOX)
+    path = "/mnt/btrfs/images/151/subvol-151-disk-0.subvol"
+    Ct(n1, 151).create(rootfs="btrfs:0")
+    sh(
+        n1,
+        f"btrfs subvolume snapshot -r {path} {path}@monday; pvesm set local --content images,rootdir,vztmpl",
+    )
+    sh(n1, "pct migrate 151 n2 --target-storage local")
+    assert snapshots(n1, "btrfs:151/subvol-151-disk-0.subvol") == ["monday"]
 
 
 @pytest.mark.long

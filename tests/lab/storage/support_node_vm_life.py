@@ -272,6 +272,7 @@ def disks_are_created_resized_detached_imported_and_destroyed(storage, can):
     stray = storages.allocate(storage, VM, MIB)
     qm("disk", "rescan", vmid=VM)
     assert volume("unused0") == stray
+    qm("set", VM, delete="unused0")  # a destroy would keep it
     assert_released(storage, can)
 
 

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.recovery_notes import Note, Role, write_note
+from quorate.guests.core.start_probe import Survey
 from quorate.guests.qemu.disks.image_locks import excused_locks
+from quorate.guests.qemu.run.check import Request, check_start
+from quorate.guests.workflows.record_upkeep import update_records
+from quorate.ha.fencing.confirmations import Confirmation, record_powered_off
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -38,9 +44,22 @@ def test_image_that_an_unfenced_node_has_open_is_refused(host):
     assert excused_locks(host, 101, {"scsi0": "rbd:vm-101-disk-0"}) == []
 
 
-def test_shared_lvm_of_an_unfenced_node_warns(host, capsys):
-    assert excused_locks(host, 100, {"scsi0": SAN}) == []
-    assert f"both write to {SAN}" in capsys.readouterr().err
+def test_shared_lvm_blocks_the_start_until_its_last_node_is_known_to_be_off(host):
+    def is_blocked():
+        result, _ = check_start(
+            Survey(host, {"san": "not in this test"}), Request(vmid=100, conf={"scsi0": SAN})
+        )
+        return "run 'ha-manager confirm-off n2'" in result.reason
+
+    assert not is_blocked()  # HA asks before it has fenced n2
+    host.cfs.write("nodes/n1/qemu-server/100.conf", f"scsi0: {SAN}\n".encode())
+    assert is_blocked()
+    record_powered_off(host.cfs, "n2", Confirmation(by="root@pam", method="confirm-off", time=1))
+    assert not is_blocked()
+    update_records(replace(host, node="n2"))  # it has returned, and leaves again
+    assert is_blocked()
+    fence(host)
+    assert not is_blocked()
 
 
 def test_recovery_breaks_the_locks_of_exclusive_disks_once(host, monkeypatch):

@@ -18,6 +18,7 @@ from quorate.pmxcfs.daemon.authors import Authors
 from quorate.pmxcfs.tree.feed import Feed
 from quorate.revisions import gaps, retention
 from quorate.revisions.database import HistoryError, connect, contents
+from quorate.revisions.destructions import is_revived
 from quorate.revisions.events import OVERLOAD, Notice
 from quorate.revisions.paths import is_recorded
 from quorate.revisions.recorder import Recorder
@@ -282,7 +283,12 @@ def test_guest_that_is_back_on_the_disks_of_its_successor_is_named(node, is_repl
     destruction = [(VM, b"lock: destroyed\n"), (VM, None)] * is_replaced
     lose(node, [*destruction, (VM, b"name: other")], [], shared=[(VM, b"name: old")])
     (loss,) = losses.local_losses(node.db)
-    assert ["do not start it" in each for each in loss.consequences(host_with(100))] == [True] * is_replaced
+    assert ["does not start" in each for each in loss.consequences(host_with(100))] == [True] * is_replaced
+    assert (is_revived(node.db, 100), is_revived(node.db, 101)) == (is_replaced, False)
+    node.db.execute("UPDATE revisions SET verdict = 'open', base = NULL WHERE verdict IS NOT NULL")
+    assert is_revived(node.db, 100) == is_replaced  # before any witness was asked
+    node.db.executemany("INSERT INTO settled VALUES (?, ?, 0)", loss.keys)
+    assert not is_revived(node.db, 100)
 
 
 @pytest.mark.parametrize("user", ["root@pam", "admin@pve"])

@@ -29,12 +29,19 @@ class LooseVolume:
     """Its guest's identity, `FORMER` or `OUTDATED`. Empty if no guest had the VMID when it was recorded."""
     user: str = ""
     """Who allocated it."""
+    is_rescanned: bool = False
+    """A rescan has listed it as an unused disk because of its name, and it was never attached."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     @property
     def origin(self) -> str:
         """What a volume is that the present guest does not own."""
         return "an outdated copy that a migration has kept" if self.guest == OUTDATED else "a former guest's"
+
+    @property
+    def needs_attaching(self) -> bool:
+        """Whether a config that names it has only a namesake in mind, as after it was moved by hand."""
+        return bool(self.node) and self.guest in (FORMER, OUTDATED)
 
     def is_at(self, node: str) -> bool:
         return self.node in ("", node)

@@ -14,7 +14,7 @@ from quorate.base.errors import raising
 from quorate.cfs import limits
 from quorate.cfs.client import CfsError
 from quorate.cfs.guest_records.identity import begin_guest, end_guest
-from quorate.cfs.guest_records.loose_volumes import read_loose
+from quorate.cfs.guest_records.loose_volumes import read_loose, volume_key
 from quorate.cfs.guest_records.table import LEFT_DISKS, REPLICATION_STATE
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.config.pool_limits import FILE as POOL_LIMITS
@@ -165,6 +165,15 @@ def _end_replication(config: ConfigStore, *, has_jobs: bool) -> None:
 def _note_loose(config: ConfigStore, text: str) -> None:
     for each in read_loose(config.host.cfs, config.vmid):
         config.host.out.line(f"note: volume {each.describe()} {text}")
+
+
+def without_unattached(config: ConfigStore, file: GuestFile, owned: list[str]) -> list[str]:
+    """Leave out the volumes that are in the config only because of their names, as after a rescan."""
+    from quorate.guests.core.volumes.ownership import unattached_volumes  # creating a guest does not need it
+
+    with raising(GuestError, CfsError):
+        kept = unattached_volumes(config.host, config.vmid, file.current.values)
+    return [volid for volid in owned if volume_key(volid) not in kept]
 
 
 def check_unneeded(

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar, cast
 
 from quorate.base.errors import QuorateError, raising
 from quorate.base.packages import missing_programs
-from quorate.config.guest import LOOSE_VOLUMES, is_true
+from quorate.config.guest import is_true
 from quorate.firewall.compiler.guest_port import GuestPort
 from quorate.guests.core import hook_scripts
 from quorate.guests.core.start_check import Checklist, StorageOutageError
@@ -20,7 +20,7 @@ from quorate.node.net.bridge_ports import Port, check_uplinks
 from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.driver import Driver
 from quorate.storage.location import Directory, File
-from quorate.storage.names import StorageError, guest_of, parse_volume_id
+from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.replicas.alterations import check_claimable, check_not_overwritten, check_not_truncated
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
@@ -64,7 +64,6 @@ class Probe:
         driver = self.storage(storage, writable=writable)
         driver.check_exists(volume := driver.parse_name(name))
         check_not_truncated(driver, volume)
-        _warn_if_former(self.host, volid)
 
     def port(self, port: Port, options: Mapping[str, str]) -> None:
         """Raise if the VLAN or the firewall rules of a NIC with these options could not be set up."""
@@ -176,22 +175,6 @@ def bounded(query: Callable[[], T], what: str, timeout: float) -> T:
     if error is not None:
         raise error
     return cast("T", value)
-
-
-def _warn_if_former(host: Host, volid: str) -> None:
-    """A config that was moved by hand can name a former guest's disk, just as if it was attached."""
-    if (vmid := guest_of(volid)) is None or not host.cfs.exists(LOOSE_VOLUMES.format(vmid=vmid)):
-        return
-    from quorate.cfs.guest_records.loose_volumes import FORMER, read_loose  # most starts do not need it
-
-    if any(
-        (each.volid, each.node, each.guest) == (volid, host.node, FORMER)
-        for each in read_loose(host.cfs, vmid)
-    ):
-        host.out.warning(
-            f"'{volid}' was left on this node by a former guest with the ID {vmid}."
-            " Stop this guest, unless it is meant to have that data"
-        )
 
 
 def _outcome(query: Callable[[], T]) -> tuple[T | None, Exception | None]:

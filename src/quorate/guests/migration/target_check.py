@@ -9,6 +9,7 @@ from contextlib import suppress
 from quorate.base.process.commands import CommandError
 from quorate.cluster.remote import Remote, connect_within
 from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.foreign_data import refuse_foreign_data
 from quorate.guests.core.start_check import Purpose, StartResult
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing
@@ -20,6 +21,8 @@ from quorate.storage.storages import Storages
 
 def check_start_on(config: ConfigStore, node: str, *, restarts: bool, is_mapped: bool) -> None:
     """Raise MigrationError if a guest that ``restarts`` would stay down there; warn of a stopped one."""
+    with failing():  # the target would not know
+        refuse_foreign_data(config.host, config.vmid, config.read().current.values)
     if (reason := start_blocker(config, node, Purpose.START, is_mapped=is_mapped)) is None:
         return
     if restarts:

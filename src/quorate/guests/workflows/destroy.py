@@ -32,7 +32,7 @@ def destroy_guest(
         guest.check_stopped_for_destroy()
         lifecycle.check_unneeded(config, file, ())
         guest.release_volumes()  # or those that a crash left active would count as in use
-        owned = guest.owned_volumes(file)
+        owned = lifecycle.without_unattached(config, file, guest.owned_volumes(file))
         lifecycle.check_unneeded(config, file, owned, is_strict=not force)
         if unreferenced:
             owned = lifecycle.with_unreferenced(config, guest.content, owned, may_use)

@@ -1,6 +1,7 @@
 """A volume that is older than a guest is not its own, whatever its name says."""
 
 import os
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -8,16 +9,23 @@ import pytest
 from quorate.cfs.guest_records import table
 from quorate.cfs.guest_records.identity import read_identity, sweep
 from quorate.cfs.guest_records.loose_volumes import read_loose
+from quorate.config.guest import GuestFile
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.free_ids import inherited_exclusions
 from quorate.guests.core.replicas.left_disks import record_left_disks
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.guests.core.replicas.state import States, set_guest_state
-from quorate.guests.core.start_probe import Probe
+from quorate.guests.core.start_probe import Survey
 from quorate.guests.core.volumes.ownership import older_volumes
+from quorate.guests.lxc.run import check as container
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.target_check import check_start_on
 from quorate.guests.qemu.disks.disk_import import rescan
+from quorate.guests.qemu.run.check import Request, check_start
 from quorate.guests.replication.editing import delete_job
 from quorate.guests.replication.job_log import log_path
 from quorate.guests.workflows.record_upkeep import update_records
+from quorate.revisions.database import connect
 from quorate.schema import ApiError
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
@@ -198,6 +206,58 @@ def test_guest_of_an_older_version_gets_an_identity_with_its_traits(host):
     assert read_identity(host.cfs, 200).kind == "qemu"
 
 
-def test_start_warns_of_a_former_guests_disk(host, inherited, capsys):
-    Probe(host).volume(DISK)
-    assert "was left on this node by a former guest" in "".join(capsys.readouterr())
+def is_blocked(host):
+    result, _ = check_start(Survey(host), Request(vmid=400, conf={"scsi0": DISK}))
+    return "is a former guest's" in result.reason
+
+
+def test_config_that_was_moved_onto_it_does_not_start_until_an_administrator_attaches_it(
+    tenants, host, inherited
+):
+    host.cfs.write(CONFIG, host.cfs.read(CONFIG) + f"scsi0: {DISK}\n".encode())
+    update_records(host)
+    assert is_blocked(host)
+    with pytest.raises(MigrationError, match="is a former guest's"):
+        check_start_on(ConfigStore(host, 400, "qemu"), "n2", restarts=False, is_mapped=False)
+    with pytest.raises(ApiError, match="does not belong to the present guest"):
+        tenants("POST", f"{VMS}/400/config", BLUE, scsi1=DISK)
+    with suppress(ApiError):  # a user may repeat a value that is set
+        tenants("POST", f"{VMS}/400/config", BLUE, scsi0=DISK)
+    assert is_blocked(host)
+    tenants("POST", f"{VMS}/400/config", scsi0=DISK)
+    assert not is_blocked(host)
+
+
+def test_guest_that_is_created_with_it_starts(tenants, host, inherited):
+    tenants("DELETE", f"{VMS}/400")
+    tenants("POST", VMS, vmid=400, scsi0=DISK)
+    assert not is_blocked(host)
+
+
+def test_destroy_keeps_it_although_the_config_names_it(tenants, host, inherited):
+    host.cfs.write(CONFIG, host.cfs.read(CONFIG) + f"scsi0: {DISK}\n".encode())
+    tenants("DELETE", f"{VMS}/400")
+    assert inherited.exists()
+
+
+@pytest.mark.parametrize("was_attached", [False, True])
+def test_destroy_deletes_what_a_rescan_has_found_only_if_it_was_attached(tenants, host, was_attached):
+    copy = put_disk(host, FILE.replace("disk-0", "disk-0-old"))
+    update_records(host)
+    rescan(host, 400)
+    update_records(host)
+    if was_attached:
+        tenants("POST", f"{VMS}/400/config", scsi5=DISK.replace("disk-0", "disk-0-old"))
+        tenants("POST", f"{VMS}/400/config", delete="scsi5")
+    tenants("DELETE", f"{VMS}/400")
+    assert copy.exists() != was_attached
+
+
+def test_start_is_blocked_while_the_history_shows_a_revived_config(host, monkeypatch):
+    host.settings.history.parent.mkdir(parents=True, exist_ok=True)
+    connect(host.settings.history, create=True).close()
+    request = Request(vmid=400, conf={})
+    assert "history dismiss" not in check_start(Survey(host), request)[0].reason
+    monkeypatch.setattr("quorate.revisions.destructions.is_revived", lambda _, vmid: vmid == 400)
+    assert "history dismiss" in check_start(Survey(host), request)[0].reason
+    assert "history dismiss" in container.check_start(Survey(host), 400, GuestFile("").current)[0].reason

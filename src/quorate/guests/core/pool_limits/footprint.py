@@ -80,9 +80,20 @@ def options_footprint(kind: str, values: Mapping[str, str]) -> Footprint:
     return Footprint(_TYPES[kind].cores(values), memory * MIB if memory else DEFAULT_MEMORY, volumes)
 
 
+def named_volumes(values: Mapping[str, str]) -> Iterator[tuple[str, str, int | None]]:
+    """Yield key, volume ID and ``size`` of the guests' volumes in these options, also unused ones."""
+    for key in filter(_VOLUME.fullmatch, values):
+        options, size = properties(values[key], "file"), None
+        volid = options.get("file") or options.get("volume", "")
+        if _is_counted(volid, is_cdrom=options.get("media") == "cdrom"):
+            with suppress(ValueError):
+                size = parse_size(options.get("size", ""))
+            yield key, volid, size
+
+
 def attached_volumes(values: Mapping[str, str]) -> Iterator[tuple[str, str, int | None]]:
     """Yield key, volume ID and ``size`` of the disks that a clone of this section gets."""
-    for key, volid, size in _named(values):
+    for key, volid, size in named_volumes(values):
         if not key.startswith(("unused", "vmstate")):
             yield key, volid, size
 
@@ -139,23 +150,13 @@ def _can_run(values: Mapping[str, str]) -> bool:
 
 
 def _entries(kind: str, values: Mapping[str, str]) -> Iterator[Volumes]:
-    for key, volid, size in _named(values):
+    for key, volid, size in named_volumes(values):
         if (request := _REQUEST.fullmatch(volid)) and key not in _FIRMWARE:
             yield {new_volume(kind, key): round(float(request[1]) * GIB)}
         elif request or _NEW_CLOUD_INIT.fullmatch(volid):
             yield {new_volume(kind, key): SMALL_SIZE}
         else:
             yield {volid: size}
-
-
-def _named(values: Mapping[str, str]) -> Iterator[tuple[str, str, int | None]]:
-    for key in filter(_VOLUME.fullmatch, values):
-        options, size = properties(values[key], "file"), None
-        volid = options.get("file") or options.get("volume", "")
-        if _is_counted(volid, is_cdrom=options.get("media") == "cdrom"):
-            with suppress(ValueError):
-                size = parse_size(options.get("size", ""))
-            yield key, volid, size
 
 
 def _is_counted(volid: str, *, is_cdrom: bool) -> bool:

@@ -65,9 +65,12 @@ class _Search:
         here = [each for each in self.known.get(vmid, ()) if each.is_at(self._host.node)]
         missing = {volume_key(each.volid) for each in here} - present
         gone = self._confirm(vmid, missing)
-        obsolete = {
-            (each.node, each.volid) for each in here if is_used(each) or volume_key(each.volid) in gone
-        }
+        obsolete = [
+            each
+            for each in here
+            if volume_key(each.volid) in gone
+            or (is_used(each) and not (each.needs_attaching or each.is_rescanned))
+        ]
         forget_left_disks(
             cfs, vmid, self._host.node, [each.volid for each in here if volume_key(each.volid) in gone]
         )
@@ -78,7 +81,7 @@ class _Search:
                 cfs,
                 vmid,
                 lambda old: (
-                    merged([each for each in old if (each.node, each.volid) not in obsolete], new)
+                    merged([each for each in old if each not in obsolete], new)
                     if cfs.guests_fresh().get(vmid) == guest
                     else old
                 ),

@@ -5,17 +5,19 @@ An operation that leaves a volume outside a config records it; `loose_search` fi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 
 from quorate.cfs.client import Cfs, CfsError, Guest
 from quorate.cfs.guest_records.identity import ensure_identity, read_identity
 from quorate.cfs.guest_records.loose_volumes import LooseVolume, change_loose, read_loose, volume_key
+from quorate.guests.core.pool_limits.footprint import attached_volumes
 from quorate.guests.core.volumes.references import named_by
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 from quorate.storage.places import Places
+from quorate.storage.storages import Storages
 
 
 def present_owner(cfs: Cfs, vmid: int) -> str:
@@ -40,6 +42,35 @@ def record_new(host: Host, volid: str, *, is_shared: bool = False, user: str = "
             record_loose(host.cfs, vmid, "" if is_shared else host.node, [volid], user=user)
 
 
+def record_rescanned(host: Host, vmid: int, volids: Collection[str], node: str | None = None) -> None:
+    """Call before a rescan's findings are written to the config. ``node``: where they are, if not here."""
+    if not volids:
+        return
+    guest, storages = present_owner(host.cfs, vmid), Storages(host).definitions()
+    shared = {name for name, storage in storages.items() if storage.shared}
+    new = [
+        LooseVolume(
+            volid=volid,
+            node="" if volume_key(volid)[0] in shared else node or host.node,
+            guest=guest,
+            is_rescanned=True,
+        )
+        for volid in volids
+    ]
+    change_loose(host.cfs, vmid, lambda old: merged(new, old))
+
+
+def unattached_volumes(host: Host, vmid: int, values: Mapping[str, str]) -> set[tuple[str, str]]:
+    """Return the `volume_key` of the volumes here that are the guest's only by name. A destroy keeps them."""
+    attached = {volume_key(volid) for _, volid, _ in attached_volumes(values)}
+    return {
+        volume_key(each.volid)
+        for each in read_loose(host.cfs, vmid)
+        if each.is_at(host.node)
+        if each.needs_attaching or (each.is_rescanned and volume_key(each.volid) not in attached)
+    }
+
+
 def merged(old: list[LooseVolume], new: Iterable[LooseVolume]) -> list[LooseVolume]:
     known = {(each.node, volume_key(each.volid)) for each in old}
     return [*old, *(each for each in new if (each.node, volume_key(each.volid)) not in known)]
@@ -51,7 +82,7 @@ def configured(cfs: Cfs, vmid: int, guest: Guest) -> set[tuple[str, str]]:
 
 
 def older_volumes(host: Host, vmid: int) -> list[LooseVolume]:
-    """List the volumes on this node that are not the guest's. One that its config uses was given to it."""
+    """List the volumes on this node that are not the guest's. A shared one in its config was given to it."""
     if not (here := [each for each in read_loose(host.cfs, vmid) if each.is_at(host.node)]):
         return []
     if (guest := host.cfs.guests_fresh().get(vmid)) is None:
@@ -63,7 +94,7 @@ def older_volumes(host: Host, vmid: int) -> list[LooseVolume]:
         each
         for each in here
         if identity is None or each.guest != identity.guest
-        if not (each.is_at(guest.node) and volume_key(each.volid) in used)
+        if each.needs_attaching or not (each.is_at(guest.node) and volume_key(each.volid) in used)
     ]
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from quorate.base.errors import raising
+from quorate.cfs.client import CfsError
 from quorate.guests.core.volumes.deletion import all_references
-from quorate.guests.core.volumes.ownership import older_finder
+from quorate.guests.core.volumes.ownership import older_finder, record_rescanned
 from quorate.node.host import Host
 from quorate.storage.driver import Volume
 from quorate.storage.names import LOST_COPY, StorageError
@@ -14,11 +16,12 @@ from quorate.storage.storages import Storages
 
 
 def unreferenced_volumes(
-    host: Host, vmid: int, content: str, named: set[str], fits: Callable[[Volume], bool]
+    host: Host, vmid: int, content: str, named: set[str], fits: Callable[[Volume], bool], *, dry_run: bool
 ) -> Iterator[str]:
     """Yield each once, even if several storages list it. ``named``: the IDs in the guest's config.
 
-    A storage that does not respond is a warning. Raises StorageError.
+    Unless ``dry_run``, each is recorded, so that a destroy keeps it until it has been attached. A storage
+    that does not respond is a warning. Raises StorageError.
     """
     storages, found, find_older = Storages(host), list[str](), older_finder(host)
     # Of two storages on one place, the one that is meant for this type of guest is chosen
@@ -40,6 +43,8 @@ def unreferenced_volumes(
                 )
             elif not (references := all_references(host, volid)):
                 found.append(volid)
+                with raising(StorageError, CfsError):
+                    record_rescanned(host, vmid, [] if dry_run else [volid])
                 yield volid
             elif all(each.doubt or each.vmid != vmid for each in references):
                 host.out.line(f"skipping '{volid}', which {references[0].describe(volid)}")

@@ -132,7 +132,7 @@ def rescan(host: Host, vmid: int, *, dry_run: bool) -> None:
     """Correct the sizes in the config, and add the container's unreferenced volumes as unused ones."""
     config = ConfigStore(host, vmid, "lxc")
     with config.opened() as file, failing():
-        lines = [*_correct_sizes(host, file), *_add_volumes(host, vmid, file)]
+        lines = [*_correct_sizes(host, file), *_add_volumes(host, vmid, file, dry_run=dry_run)]
         for line in lines:
             host.out.line(f"CT {vmid} {line}")
         if lines and not dry_run:
@@ -161,11 +161,11 @@ def _correct_sizes(host: Host, file: GuestFile) -> Iterator[str]:
             yield f"size of volume '{point.volid}' ({point.key}) updated from {old} to {new}"
 
 
-def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
+def _add_volumes(host: Host, vmid: int, file: GuestFile, *, dry_run: bool) -> Iterator[str]:
     sections = (file.current, *(file[name] for name in file))
     named = {volume.volid for section in sections for volume in guest_volumes(section.values)}
     for volid in unreferenced_volumes(
-        host, vmid, CONTENT, named, lambda each: each["format"] in ("raw", "subvol")
+        host, vmid, CONTENT, named, lambda each: each["format"] in ("raw", "subvol"), dry_run=dry_run
     ):
         key = free_unused(file.current.values)
         file.current.values[key] = volid

@@ -15,6 +15,7 @@ from quorate.base.packages import missing_programs
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.foreign_data import refuse_foreign_data
 from quorate.guests.core.start_check import Checklist, Purpose, StartResult, pending_objection
 from quorate.guests.core.start_probe import Probe
 from quorate.guests.lxc.config import changes, options
@@ -85,6 +86,8 @@ def check_start(
     ids, controllers = IdMap(), frozenset[str]()
     points, nics, devices = list[MountPoint](), list[Nic](), list[Device]()
     probe.hook_script(checks, conf)
+    with checks.step():
+        refuse_foreign_data(host, vmid, conf, arriving)
     with checks.step():
         config_findings(vmid, section)
     with checks.step():

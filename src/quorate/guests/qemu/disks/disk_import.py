@@ -81,7 +81,7 @@ def rescan(host: Host, vmid: int, *, dry_run: bool = False) -> None:
     with opened(host, vmid, None, skiplock=True) as file:
         before = file.to_text()
         with raising(GuestError, StorageError, ValueError):
-            for line in (*_correct_sizes(host, file), *_add_volumes(host, vmid, file)):
+            for line in (*_correct_sizes(host, file), *_add_volumes(host, vmid, file, dry_run=dry_run)):
                 host.out.line(f"VM {vmid} {line}")
         if file.to_text() != before and not dry_run:
             write_config(host, vmid, file)
@@ -97,10 +97,12 @@ def _correct_sizes(host: Host, file: GuestFile) -> Iterator[str]:
             yield f"size of disk '{drive.volume}' ({key}) updated from {noted or 'unknown'} to {size}"
 
 
-def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
+def _add_volumes(host: Host, vmid: int, file: GuestFile, *, dry_run: bool) -> Iterator[str]:
     sections = (file.current, *(file[name] for name in file))
     named = {volume for section in sections for _, volume in volumes(section.values)}
-    for volume in unreferenced_volumes(host, vmid, "images", named, lambda each: each["content"] == "images"):
+    for volume in unreferenced_volumes(
+        host, vmid, "images", named, lambda each: each["content"] == "images", dry_run=dry_run
+    ):
         key = free_unused(file.current.values)
         file.current.values[key] = volume
         yield f"add unreferenced volume '{volume}' as '{key}' to config"

@@ -22,7 +22,8 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
-from quorate.config.guest import is_true
+from quorate.config.availability.fence import POWERED_OFF_DIR
+from quorate.config.guest import is_true, path_of
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import DISKS, Drive, is_own_disk
@@ -68,6 +69,27 @@ def excused_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     return keys
 
 
+def refuse_unfenced_writer(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """Refuse disks without any lock while the node that last ran the VM may still do so. Raises GuestError.
+
+    A VM whose config is on another node passes: HA and a recovery fence that node before they move it.
+    """
+    try:
+        storages = Storages(host)
+        unlocked = [each for each in _shared_devices(host, vmid, conf) if not storages.has_shared_locks(each)]
+    except (StorageError, ValueError):
+        return  # the check of that disk reports it
+    with raising(GuestError, CfsError):
+        if not unlocked or not host.cfs.exists(path_of(host.node, "qemu", vmid)):
+            return
+        if (node := _offline_runner(host, vmid)) and not host.cfs.exists(f"{POWERED_OFF_DIR}/{node}"):
+            raise GuestError(
+                f"VM {vmid} ran on node '{node}' when that left the cluster, and may still write to"
+                f" {', '.join(unlocked)}: that storage has no locks. Make sure that '{node}' is off, then run"
+                f" 'ha-manager confirm-off {node}'"
+            )
+
+
 def inherited_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     """Return the disks that the running VM has open without locking, and that are still locked.
 
@@ -92,29 +114,28 @@ def _break_storage_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> None
 
 
 def _check_offline_users(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
-    """Guard disks without file locks against a node that left the cluster while it ran the VM, unfenced."""
-    storages = Storages(host)
+    """Refuse a disk that the storage still sees open, after an unfenced node has left with the VM running."""
     with raising(GuestError, StorageError):
-        volumes = [
-            volume
-            for volume in _exclusive_volumes(vmid, conf)
-            if storages.storage(volume.partition(":")[0]).shared
-            and not isinstance(storages.location(volume), File)
-        ]
-        node = _offline_runner(host, vmid) if volumes else None
-        if node is None:
+        volumes = _shared_devices(host, vmid, conf)
+        if not volumes or (node := _offline_runner(host, vmid)) is None:
             return
         for volume in volumes:
-            if storages.is_open_elsewhere(volume):
+            if Storages(host).is_open_elsewhere(volume):
                 raise GuestError(
                     f"'{volume}' is still open, and VM {vmid} ran on node '{node}' when that left the"
                     f" cluster. Power '{node}' off; its connection to the storage expires within a minute"
                 )
-    if unchecked := [volume for volume in volumes if not storages.has_shared_locks(volume)]:
-        host.out.warning(
-            f"VM {vmid} ran on node '{node}' when that left the cluster. Unless '{node}' is off, both write"
-            f" to {', '.join(unchecked)}: that storage has no locks"
-        )
+
+
+def _shared_devices(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
+    """List the VM's own volumes on shared storages that have no file locks. Raises StorageError."""
+    storages = Storages(host)
+    return [
+        volume
+        for volume in _exclusive_volumes(vmid, conf)
+        if storages.storage(volume.partition(":")[0]).shared
+        and not isinstance(storages.location(volume), File)
+    ]
 
 
 def _offline_runner(host: Host, vmid: int) -> str | None:

@@ -15,12 +15,14 @@ from quorate.base.dataclass import dataclass
 from quorate.config.guest import is_true
 from quorate.config.mappings import Kind
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.foreign_data import refuse_foreign_data
 from quorate.guests.core.start_check import Checklist, StartResult, UndecidedError
 from quorate.guests.core.start_probe import IncomingProbe, Probe
 from quorate.guests.qemu.cloudinit import cloud_drive
 from quorate.guests.qemu.config.drives import DISKS, EMPTY, NICS, Drive, drive_of
 from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.disks.firmware import firmware_of, missing_file_error
+from quorate.guests.qemu.disks.image_locks import refuse_unfenced_writer
 from quorate.guests.qemu.disks.volume_access import plain_file
 from quorate.guests.qemu.hardware.context import CommandLineError, Layout, NodeFacts
 from quorate.guests.qemu.hardware.layout import is_legacy_machine
@@ -94,6 +96,10 @@ def check_start(probe: Probe, request: Request) -> tuple[StartResult, Plan | Non
     """Return the result, and a plan unless it has blockers."""
     host, vmid, conf, checks = probe.host, request.vmid, dict(request.conf), Checklist()
     probe.hook_script(checks, conf)
+    with checks.step():
+        refuse_foreign_data(host, vmid, conf, request.arriving)
+    with checks.step():
+        refuse_unfenced_writer(host, vmid, conf)
     _check_volumes(probe, checks, request, conf)
     for key in sorted(_NICS.intersection(conf)):
         with checks.step(key):

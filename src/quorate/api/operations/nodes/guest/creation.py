@@ -14,7 +14,7 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.next_id import blocking_claim
 from quorate.api.operations.nodes.guest.backup_owners import pools_of, record_release
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
-from quorate.api.operations.nodes.storage.access import may_allocate_space
+from quorate.api.operations.nodes.storage.access import accept_attached, may_allocate_space
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.guest_records.identity import end_guest
@@ -84,12 +84,10 @@ class NewGuest:
 
     def after_create(self, host: Host, vmid: int, steps: Iterable[Callable[[Host, int], None]] = ()) -> None:
         """Run the type's own ``steps``, then add the guest to HA and start it."""
+        accept_attached(self.ctx, vmid, ConfigStore(host, vmid, self.kind).read().current.values)
         for step in steps:
             step(host, vmid)
-        if self.ha_managed:
-            add_to_ha(host, self.kind, vmid)
-        if self.start:
-            actions.start_in_task(host, vmid)
+        self._activate(host, vmid)
 
     def after_restore(self, host: Host, vmid: int) -> None:
         """A backup may hold a template, and a replaced guest keeps its HA resource."""
@@ -101,7 +99,13 @@ class NewGuest:
             rest = replace(self, ha_managed=False)
         if self.pool is not None and self.pool not in pools_of(self.ctx, vmid):  # it has replaced a guest
             add_to_pool(self.ctx, self.pool, str(vmid))
-        rest.after_create(host, vmid)
+        rest._activate(host, vmid)
+
+    def _activate(self, host: Host, vmid: int) -> None:
+        if self.ha_managed:
+            add_to_ha(host, self.kind, vmid)
+        if self.start:
+            actions.start_in_task(host, vmid)
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.guest.pending import pending_operation, with_f
 from quorate.api.operations.nodes.guest.status import may_read_environment
 from quorate.api.operations.nodes.lxc.common import API, ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
+from quorate.api.operations.nodes.storage.access import accept_attached
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.config.pending import check_keys, pending_entries
@@ -68,6 +69,7 @@ def _set(
         try:
             with admission(host_of(ctx), int(vmid)):
                 change(host_of(ctx), int(vmid), wanted, authorize)
+                accept_attached(ctx, int(vmid), wanted.values)
         except HotplugError as err:
             raise ApiError(400, "Hot-plug failed; these options are unchanged.", err.errors) from err
 

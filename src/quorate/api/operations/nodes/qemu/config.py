@@ -20,6 +20,7 @@ from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import API, ONE, PATH, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
+from quorate.api.operations.nodes.storage.access import accept_attached
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
@@ -97,12 +98,11 @@ def _apply(ctx: Context, wanted: Change, host: Host, vmid: int) -> None:
     """Apply the change. ``template=1`` is not just stored: the disks are converted afterwards."""
     check = partial(_check, ctx, str(vmid), wanted)
     with admission(host, vmid):
-        if wanted.values.get("template") != "1":
-            change_with_imports(host, vmid, wanted, authorize=check)
-            return
-        others = {key: value for key, value in wanted.values.items() if key != "template"}
-        change_with_imports(host, vmid, replace(wanted, values=others), authorize=check)
-        if not _is_template(read_config(host, vmid)):
+        converts = wanted.values.get("template") == "1"
+        values = {key: value for key, value in wanted.values.items() if not (converts and key == "template")}
+        change_with_imports(host, vmid, replace(wanted, values=values), authorize=check)
+        accept_attached(ctx, vmid, values)
+        if converts and not _is_template(read_config(host, vmid)):
             make_template(host, vmid)
 
 

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
+
 from quorate.api.dispatch.caller import Caller
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import Cfs
+from quorate.config.guest import LOOSE_VOLUMES
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT, Rights, Rule, Values
@@ -38,6 +42,24 @@ def require_own_volume(ctx: Context, volid: str) -> None:
             f"Permission check failed (/vms, VM.Config.Disk): '{volid}' does not belong to the present guest"
             " with that ID. Ask an administrator to attach it",
         )
+
+
+def accept_attached(ctx: Context, vmid: int, values: Mapping[str, str | None]) -> None:
+    """Call once a request's options are written: the volumes that they name are now the guest's.
+
+    A user may repeat a value that is set, and that must not give them a former guest's disk.
+    Raises CfsError.
+    """
+    if not (cfs := Cfs(ctx.settings)).exists(LOOSE_VOLUMES.format(vmid=vmid)):
+        return
+    from quorate.cfs.guest_records.loose_volumes import forget_loose  # most requests need neither
+    from quorate.guests.core.pool_limits.footprint import named_volumes
+
+    for _, volid, _ in named_volumes({key: value for key, value in values.items() if value}):
+        with suppress(ApiError):
+            if ctx.user != ROOT:
+                require_own_volume(ctx, volid)
+            forget_loose(cfs, vmid, ctx.node, volid)
 
 
 def require_no_older_volumes(ctx: Context, vmid: int) -> None:
