@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import time
 
+from lab.commands.demo_vm import show_confinement
+from lab.errors import LabError
 from lab.guests.ha import SETTLE_SECONDS, HaCluster, HaVM
 from lab.laboratory import Lab
 from lab.node import Node
@@ -13,6 +15,11 @@ from lab.progress import Step
 from lab.waiting import wait_for
 
 VMID = 102
+EARLY_SECONDS = 10
+"""By which a failover may beat its prediction, which allows 6 s for a start. This VM needs about one."""
+LATE_SECONDS = 5
+LATE_COMMANDS = 3
+"""A failover runs about as many programs in a row, which a busy machine slows down like any command."""
 
 
 def protect_a_vm(lab: Lab, node: Node) -> HaVM:
@@ -38,9 +45,24 @@ def protect_a_vm(lab: Lab, node: Node) -> HaVM:
 
 
 def pull_the_plug(vm: HaVM, node: Node) -> None:
-    """Raises LabError if the VM does not come back, runs twice, or has lost a flushed write."""
+    """Raises LabError if the VM does not come back as predicted, runs twice, or has lost a flushed write."""
     survivor = vm.cluster.nodes[0]
     _show(survivor, "ha-manager", "what-if", node.name)
+    protection = ["ha-manager", "protection", str(VMID)]
+    with Step("Waiting until power fencing has settled"):
+        wait_for(
+            lambda: "settled" not in survivor.run(protection, check=False).stdout,
+            timeout=SETTLE_SECONDS,
+            period=1,
+            what="the end of the hold-off",
+        )
+    started = time.monotonic()
+    survivor.run(["ha-manager", "fence", "test", node.name])
+    prediction = _show(survivor, *protection, check=False)
+    slack = LATE_SECONDS + LATE_COMMANDS * (time.monotonic() - started)
+    if (match := re.search(r"restarts on \S+ in about (\d+) s", prediction)) is None:
+        raise LabError(f"No failover is predicted for VM {VMID}.")
+    predicted = int(match[1])
     node.power_cut()
     started = time.monotonic()
     with Step(f"Waiting until {node.name} is fenced"):
@@ -50,9 +72,14 @@ def pull_the_plug(vm: HaVM, node: Node) -> None:
     writes = vm.verify(owner)
     _show(survivor, "ha-manager", "status")
     print(f"  VM {VMID} wrote again on {owner.name} {seconds:.0f} s after the power loss.")
+    if not predicted - EARLY_SECONDS <= seconds <= predicted + slack:
+        raise LabError(f"The failover took {seconds:.0f} s, but about {predicted} s were predicted.")
     print(f"  None of its {writes} flushed writes was lost. Without a BMC, fencing takes about two minutes.")
+    show_confinement(owner, VMID)
 
 
-def _show(node: Node, *argv: str) -> None:
+def _show(node: Node, *argv: str, check: bool = True) -> str:
     print(f"root@{node.name}:~# {' '.join(argv)}", flush=True)
-    print(node.run(argv, timeout=2 * SETTLE_SECONDS).stdout, end="", flush=True)
+    output = node.run(argv, timeout=2 * SETTLE_SECONDS, check=check).stdout
+    print(output, end="", flush=True)
+    return output

@@ -38,6 +38,16 @@ def start_a_vm(source: Node, target: Node) -> None:
     source.run(["qm", "create", str(VMID), *words])
     print(f"root@{source.name}:~# qm start {VMID}", flush=True)
     source.run(["qm", "start", str(VMID)], timeout=BOOT_SECONDS)
+    show_confinement(source, VMID)
+
+
+def show_confinement(node: Node, vmid: int) -> None:
+    """Print the user of a VM's QEMU. Raises LabError if that is root."""
+    uid = node.run(["sh", "-ec", f"ps -o uid= -p $(cat /run/qemu-server/{vmid}.pid)"]).stdout.strip()
+    if uid == "0":
+        reason = node.run(["qm", "confinement", "show", str(vmid)]).stdout
+        raise LabError(f"VM {vmid} runs as root on {node.name}:\n{reason}")
+    print(f"  VM {vmid} is confined: its QEMU on {node.name} runs as user {uid}, not as root.", flush=True)
 
 
 def migrate_checking_guest(source: Node, target: Node) -> None:

@@ -27,6 +27,7 @@ def test_demo_runs_to_its_end():
     assert "Booting 3 nodes: done" in output
     assert "migration finished successfully" in output
     assert "VM 102 wrote again on n" in output
+    assert "VM 102 is confined" in output
     assert "It keeps running" in output
 
 
