@@ -20,7 +20,9 @@ from quorate.guests.workflows import actions
 from quorate.guests.workflows.node_actions import LocalPower, stop_guests
 from quorate.guests.workflows.registry import load_guest
 from quorate.guests.workflows.virtual_machine import VirtualMachine
+from quorate.ha.fencing.votes import VoteConfig
 from quorate.node.host import Host
+from quorate.schema import ApiError
 from tests.support.guests.vm_api import ONE, api as api, create, refusal, text_of
 
 
@@ -280,6 +282,16 @@ def test_new_vm_becomes_a_resource(cluster, start, state):
     create(cluster.api, vmid="101", start=start, **{"ha-managed": "1"})
     assert f"vm: 101\n\tstate {state}\n" in cluster.read("resources.cfg")
     assert cluster.direct == []
+
+
+def test_new_vm_is_refused_before_its_creation_if_ha_would_endanger_its_node(cluster, monkeypatch):
+    cluster.write("resources.cfg", "")
+    pair = VoteConfig(nodeids={"n1": 1, "n2": 2}, votes={"n1": 1, "n2": 1})
+    monkeypatch.setattr("quorate.ha.editing.read_vote_config", lambda _: pair)
+    with pytest.raises(ApiError) as error:
+        create(cluster.api, vmid="101", **{"ha-managed": "1"})
+    assert "if 'n2' fails" in error.value.errors["ha-managed"]
+    assert not (cluster.mount / "nodes/n1/qemu-server/101.conf").exists()
 
 
 def test_new_resource_needs_sys_console(cluster):

@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.guest.creation import (
     destroy_in_task,
     in_pool,
 )
+from quorate.api.operations.nodes.guest.power import require_votes_for_ha
 from quorate.api.operations.nodes.lxc.common import API, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
@@ -63,6 +64,8 @@ def _create(
         refused[ROOTFS] = "mount points are given, so this is needed too, for example local:4"
     new = NewGuest(ctx=ctx, kind="lxc", pool=pool, ha_managed=ha_managed, start=start)
     new.check(vmid, refused, is_template=is_template)
+    if ha_managed:
+        require_votes_for_ha(ctx, "lxc", vmid)
     if restore:
         from quorate.api.operations.nodes.lxc.restore import start_restore  # creating does not need it
         from quorate.backup.container.restore import RestoreOptions

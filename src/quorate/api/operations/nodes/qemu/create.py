@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.guest.creation import (
     destroy_in_task,
     in_pool,
 )
+from quorate.api.operations.nodes.guest.power import require_votes_for_ha
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
@@ -49,6 +50,8 @@ def _create(
     new = NewGuest(ctx=ctx, kind="qemu", pool=pool, ha_managed=ha_managed, start=start)
     refused = {"force": "only a restore from 'archive' can overwrite a VM"} if force and not archive else {}
     new.check(vmid, refused, is_template=bool(options.get("template")))
+    if ha_managed:
+        require_votes_for_ha(ctx, "qemu", vmid)
     values = {key: value for key, value in texts_of(options).items() if value}
     require_options(ctx, vmid, values, storage=storage, pool=pool)
     root_consent.require_for_new_id(ctx, vmid)
