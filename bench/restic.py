@@ -80,16 +80,16 @@ class _Round:
         return [int(word) for word in self._node.cost(script).output.split()]
 
     def _change(self, random: Random) -> None:
-        """Write a hundredth of the disk through QEMU, in scattered runs of 1 MiB."""
+        """Write a hundredth of the disk through QEMU, in scattered runs of 1 MiB. It can read /run/qemu."""
         offsets, requests = random.sample(range(GIB << 10), -(-(GIB << 10) // 100)), []
         for number, offset in enumerate(offsets):
-            requests.append(f'qemu-io drive-virtio0 "write -q -s /srv/new/{number} {offset}M 1M"\n')
+            requests.append(f'qemu-io drive-virtio0 "write -q -s /run/qemu/new/{number} {offset}M 1M"\n')
         self._node.cost(
-            f"mkdir /srv/new; for n in $(seq 0 {len(offsets)}); do"
-            " head -c 512K /dev/urandom | basenc --base16 -w0 > /srv/new/$n; done"
+            f"mkdir /run/qemu/new; for n in $(seq 0 {len(offsets)}); do"
+            " head -c 512K /dev/urandom | basenc --base16 -w0 > /run/qemu/new/$n; done"
         )
         self._node.node.run(["qm", "monitor", "100"], input="".join(requests), timeout=600)
-        self._node.cost("rm -r /srv/new; sync -f /srv")
+        self._node.cost("rm -r /run/qemu/new; sync -f /srv")
 
     def _unchanged(self) -> None:
         """The fixed cost is large against the part that grows, so take the least of three runs."""

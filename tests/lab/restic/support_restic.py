@@ -12,6 +12,8 @@ from tests.lab.ha.support_health import sh
 
 PASSWORD = "lab-password"
 FAILED_TASKS = "end task UPID:|could not notify via|space of storage"
+NOISE_FILE = "/run/qemu/noise"
+"""In a directory that a confined QEMU can read."""
 VMIDS = count(100)
 PACKAGES = ("restic", "rclone")
 FILE_PACKAGES = ("restic", "guestfish", "linux-image-cloud-amd64")
@@ -92,8 +94,8 @@ class Vm:
         self.node.run(["qemu-io", "-f", "raw", "-d", "unmap", self.model], input="\n".join(requests) + "\n")
 
     def write_noise(self, offset, mib):
-        self.sh(f"head -c {mib}M /dev/urandom > /root/noise")
-        self.request(f"write -s /root/noise {offset}M {mib}M")
+        self.sh(f"head -c {mib}M /dev/urandom > {NOISE_FILE}; chmod 644 {NOISE_FILE}")
+        self.request(f"write -s {NOISE_FILE} {offset}M {mib}M")
 
     def back_up(self, expected="", options=""):
         log = self.sh(f"vzdump $id --storage {self.storage} {options}")

@@ -11,6 +11,7 @@ from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import sh
 from tests.lab.restic.support_restic import (
     FAILED_TASKS,
+    NOISE_FILE,
     PACKAGES,
     add_repository,
     backups,
@@ -20,8 +21,8 @@ from tests.lab.restic.support_restic import (
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-NOISE = """head -c 4M /dev/urandom > /root/noise
-echo 'qemu-io drive-virtio0 "write -s /root/noise 8M 4M"' | qm monitor 100"""
+NOISE = f"""head -c 4M /dev/urandom > {NOISE_FILE}; chmod 644 {NOISE_FILE}
+echo 'qemu-io drive-virtio0 "write -s {NOISE_FILE} 8M 4M"' | qm monitor 100"""
 """Past the guest's part of the disk. Its own data compresses too well to keep a backup busy."""
 
 

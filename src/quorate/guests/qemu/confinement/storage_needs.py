@@ -12,9 +12,9 @@ from quorate.cluster.remote import Remote, connect_within
 from quorate.guests.qemu.confinement.descriptors import need_of_file
 from quorate.node.host import Host
 from quorate.storage.backends.files.directory import DirectoryDriver
-from quorate.storage.backends.files.volume_files import KINDS
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
+from quorate.storage.volumes import KINDS
 
 COMMAND: Final = "confinement check-storage"
 """The internal command of ``qm`` that prints `need_of_storage` as JSON."""
