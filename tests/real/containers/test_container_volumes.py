@@ -119,6 +119,7 @@ def test_full_clone_has_the_same_files_and_its_own_identity(node):
 def test_clone_gets_its_own_ssh_host_keys(node):
     node.create(rootfs="disks:0.02", ostype="debian")
     node.inside("mkdir -p etc/ssh; echo 12.5 > etc/debian_version; echo old > etc/ssh/ssh_host_ed25519_key")
+    node.inside("chown -R 100000:100000 etc")
     node.call("POST", "clone", newid="101")
     assert "PRIVATE KEY" in node.inside("cat etc/ssh/ssh_host_ed25519_key", 101)
     assert node.inside("cat etc/ssh/ssh_host_ed25519_key") == "old\n"
