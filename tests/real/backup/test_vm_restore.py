@@ -247,6 +247,7 @@ def test_stored_config_gets_the_permission_checks_of_the_caller(node):
         "pool:mine::::\nacl:1:/pool/mine:eve@pve:Administrator:\n"
         "acl:1:/vms/100:admin@pve:PVEVMAdmin:\nacl:1:/vms/100:bob@pve:PVEVMUser:\n"
         "acl:1:/storage/disks:admin@pve,bob@pve,eve@pve:PVEDatastoreUser:\n"
+        "acl:0:/sdn/zones/localnetwork:admin@pve:PVESDNUser:\n"  # for NAT, but for no bridge
     )
     node.api("POST", "/nodes/n1/qemu", vmid="300", scsi0="disks:0.001")
     before = node.state()
