@@ -138,6 +138,7 @@ def test_rules_are_edited_and_conflicts_shown(host, visitor):
     expect(table_row(page, "HA rules", "near")).to_contain_text("Never on n2")
 
     dialog = row_action(page, "near", "Edit")
+    fill(dialog, {"Comment": "outdated"})
     put(
         host,
         "ha/rules.cfg",
