@@ -6,15 +6,18 @@ import tarfile
 
 import pytest
 
+from lab.waiting import wait_for
 from quorate.api.operations.nodes.guest import vzdump
 from quorate.backup import report, run
 from quorate.backup.container.archive import write_head
 from quorate.backup.guest_backup import GuestBackup
-from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore, is_locked
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
+from quorate.guests.lxc.create import Draft
 from quorate.guests.workflows.container import Container
 from quorate.schema import ApiError
+from tests.real.backup.support_backup import kill_self, run_until_killed
 from tests.real.containers.support_templates import BASE, tar
 from tests.real.containers.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
 
@@ -133,6 +136,15 @@ def test_older_backup_replaces_no_volume_that_it_lacks(node):
     assert (node.values()["mp0"], node.inside("cat srv/file")) == (before["mp0"], "mine\n")
     unused = [value for key, value in node.values().items() if key.startswith("unused")]
     assert unused == [before["mp1"].partition(",")[0]]
+
+
+def test_killed_restore_over_a_container_leaves_no_volume(node, monkeypatch):
+    node.create(rootfs="disks:0", ostype="unmanaged")
+    archive, before = back_up(node), node.values()
+    monkeypatch.setattr(Draft, "set_up_restored", kill_self)
+    run_until_killed(lambda: restore(node, archive, 100, force=1))
+    wait_for(lambda: not is_locked(node.host.settings, "lxc", 100), timeout=60, what="the watcher's exit")
+    assert (node.values(), node.volids("spare")) == (before, [])
 
 
 def test_restore_that_ignores_errors_keeps_the_old_volumes_and_withdraws_their_replicas(node):

@@ -9,11 +9,14 @@ import os
 import stat
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.base.errors import QuorateError
 from quorate.base.packages import install_advice, missing_programs
+from quorate.base.process.watcher import watched
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core import lifecycle
@@ -24,11 +27,11 @@ from quorate.guests.core.pool_limits.admission import admit_options
 from quorate.guests.lxc import destroy, setup
 from quorate.guests.lxc.config import options
 from quorate.guests.lxc.config.idmap import id_map
-from quorate.guests.lxc.config.options import ROOTFS, MountPoint
+from quorate.guests.lxc.config.options import ROOTFS, UNUSED, MountPoint
 from quorate.guests.lxc.config.preparation import prepare_values
 from quorate.guests.lxc.credentials import Logins, preparing_identity
 from quorate.guests.lxc.disks import volumes
-from quorate.guests.lxc.disks.mounts import mounted
+from quorate.guests.lxc.disks.mounts import mounted, release_abandoned
 from quorate.guests.lxc.jail.confined import run_confined
 from quorate.guests.lxc.jail.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar
 from quorate.guests.lxc.run.runtime import is_running
@@ -146,13 +149,13 @@ def building(
 ) -> Iterator[Draft]:
     """Reserve the VMID, allocate and mount the volumes of ``file``, and write it after the block succeeds.
 
-    ``overwrite``: replace a stopped container of this node, if there is one. Its config stays as it is until
-    the new files are on stable storage, and its volumes become ``unusedN``. ``fill_existing``: also mount
-    the mount points whose volumes are not new. Bind and device mounts are never mounted. ``freed``: the
-    old volumes that the caller deletes afterwards.
+    ``overwrite``: replace a stopped container of this node, if there is one. Until the new files are on
+    stable storage, its config only lists the new volumes as ``unusedN``; then its own volumes become that.
+    ``fill_existing``: also mount the mount points whose volumes are not new. Bind and device mounts are never
+    mounted. ``freed``: the old volumes that the caller deletes afterwards.
     """
     config, section = ConfigStore(host, vmid, "lxc"), file.current
-    with config.lock(lifecycle.VMID_TIMEOUT), ExitStack() as undo, volumes.failing():
+    with config.lock(lifecycle.VMID_TIMEOUT), ExitStack() as undo, ExitStack() as watching, volumes.failing():
         replaced = None
         if overwrite and taken(host, vmid) is not None:
             replaced = check_replaceable(config)
@@ -176,6 +179,12 @@ def building(
             lifecycle.write_placeholder(config, lock, (point.volume for point in points if point.key in new))
         else:
             _keep_volumes(vmid, replaced, section)
+            volids = [point.volume for point in points if point.key in new]
+            undo.callback(_unlist, config, volids)
+            _list_as_unused(config, volids)
+            watching.enter_context(
+                watched(partial(_roll_back, config, volids), handled=QuorateError, log=host.out.line)
+            )
         with mounted(host, vmid, _writable(section, points), keys=[point.key for point in points]) as root:
             destination = Destination(
                 root=root,
@@ -272,3 +281,27 @@ def _keep_volumes(vmid: int, replaced: GuestFile, section: KeyValues) -> None:
     for volid in destroy.owned_volumes(vmid, replaced):
         if volid not in reused:
             section.values[options.free_unused(section.values)] = volid
+
+
+def _list_as_unused(config: ConfigStore, volids: Collection[str]) -> None:
+    file = config.read()
+    for volid in volids:
+        file.current.values[options.free_unused(file.current.values)] = volid
+    config.write(file)
+
+
+def _unlist(config: ConfigStore, volids: Collection[str]) -> None:
+    file = config.read()
+    values = file.current.values
+    if keys := [key for key in values if key in UNUSED and values[key] in volids]:
+        for key in keys:
+            del values[key]
+        config.write(file)
+
+
+def _roll_back(config: ConfigStore, volids: Collection[str]) -> None:
+    """Free the new volumes of a killed restore. Once its config is written, none of them is unused."""
+    values = config.read().current.values
+    unused = {values[key] for key in values if key in UNUSED}.intersection(volids)
+    release_abandoned(config.host, config.vmid)
+    _unlist(config, unused.difference(volumes.free_volumes(config.host, sorted(unused))))
