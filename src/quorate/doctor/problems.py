@@ -272,6 +272,11 @@ class Kind(Enum):
         "a VM runs as root although confinement is enabled",
         "A guest that breaks out of its QEMU controls the cluster. A restart or migration may confine it.",
     )
+    VM_SHARES_CEPH_KEY = (
+        _WARNING,
+        "a VM's process has a Ceph key that opens other VMs' images",
+        "The storage's user may not create users. A guest that breaks out of its QEMU has the whole pool.",
+    )
     STORAGE_TOOL_MISSING = (
         _WARNING,
         "a storage needs a package that is not installed",

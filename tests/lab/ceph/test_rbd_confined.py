@@ -6,7 +6,7 @@ import pytest
 
 from lab import wait_for
 from lab.storage.ceph import ExternalCeph
-from tests.lab.ceph.support_rbd import add_storage, path_of, qemu_io, rbd, rbd_json
+from tests.lab.ceph.support_rbd import add_storage, path_of, qemu_io, rbd, rbd_json, use_storages
 from tests.lab.replication.support_replication import sh
 from tests.lab.storage.support_vm_life import prepare
 
@@ -181,6 +181,8 @@ def test_storage_whose_user_manages_no_users_passes_on_its_own_key_and_says_so(c
     assert "gets the key of storage 'team'" in sh(
         ceph.node, f"qm create 102 {VM} --scsi0 team:0.004; qm start 102"
     )
+    check = "from quorate.doctor.checks.confinement import *; print(check_confinement(Host()))"
+    assert "VM 102 has the key of storage 'team'" in ceph.node.python(check)
     assert "confined: 1" in sh(ceph.node, "qm status 102 --verbose; qm stop 102; qm destroy 102")
 
 
@@ -217,3 +219,28 @@ def test_header_that_names_another_vms_image_is_followed_by_nobody(ceph, vmid, f
         assert done.returncode != 0
         assert "has taken over" in done.stdout + done.stderr
     assert f"vm-{vmid}-disk-0" in rbd(ceph, "ls")
+
+
+@pytest.mark.long
+def test_key_follows_its_vm_to_another_node_which_fences_the_former_process(laboratories, allow_warnings):
+    allow_warnings("space of storage")  # this Ceph has no manager
+    with laboratories.cluster(nodes=2, token=None, ceph=True) as lab:
+        n1, n2 = lab.nodes
+        ceph = ExternalCeph(n1).create()
+        add_storage(n1, ceph, "rbd", "ext")
+        sh(n1, f"qm create 100 {VM} --scsi0 ext:0.004 --scsi1 local:0.004; qm start 100")
+        guest_io(n1, 100, "scsi0", "write -P 1 0 4k")
+        keys = users(ceph, 100)
+        sh(n1, "qm migrate 100 n2 --online --with-local-disks --targetstorage ext")
+        assert "confined: 1" in sh(n2, "qm status 100 --verbose")
+        assert keys.items() < users(ceph, 100).items()
+        guest_io(n2, 100, "scsi1", "write -P 2 0 4k")
+        guest_io(n2, 100, "scsi0", "write -P 2 4k 4k")
+
+        (lock,) = rbd_json(ceph, "lock", "ls", "vm-100-disk-0")
+        use_storages(n1, 'storages.break_lock("ext:vm-100-disk-0")')
+        assert lock["address"] in ceph.run(["ceph", "osd", "blocklist", "ls"]).stdout
+        n2.run(["qm", "monitor", "100"], input='qemu-io -d scsi0 "write -P 3 0 4k"\nqemu-io -d scsi0 flush\n')
+        sh(n2, "qm stop 100")
+        for disk, byte, offset in ((0, 1, 0), (0, 2, 4096), (1, 2, 0)):
+            holds(n1, f"ext:vm-100-disk-{disk}", byte, offset)

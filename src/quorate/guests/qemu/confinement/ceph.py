@@ -94,6 +94,7 @@ def _provide(
         is_written=is_written,
     )
     if is_storage_key:
+        jail.note_storage_key(driver.name)
         host.out.line(
             f"QEMU gets the key of storage '{driver.name}', which opens other VMs' images too:"
             f" 'client.{user}' may not create Ceph users. Give the storage a user that may, or set 'krbd'"

@@ -24,6 +24,7 @@ from quorate.storage.backends.files import vm_rights
 GID: Final = vm_rights.GROUP
 """Of all confined VMs. It grants qmeventd's socket, and rights on the files that were passed."""
 
+_KEY_NOTE: Final = "key-of-"
 _SHARED: Final = ("usr/lib", "usr/share")
 _SAVED_MODULES: Final = "run/qemu"
 """Where an update of QEMU's package keeps the modules that running processes may still load."""
@@ -90,6 +91,14 @@ class Jail:
         os.chown(draft, 0, GID)
         draft.chmod(0o440)
         draft.replace(self.root / name)
+
+    def note_storage_key(self, storage: str) -> None:
+        """Record that the process has a Ceph storage's own key."""
+        (self.directory / f"{_KEY_NOTE}{storage}").touch()
+
+    def storage_keys(self) -> list[str]:
+        """Return the storages of `note_storage_key`."""
+        return sorted(note.name.removeprefix(_KEY_NOTE) for note in self.directory.glob(f"{_KEY_NOTE}*"))
 
     def admit(self, socket: Path) -> None:
         """Let the process connect to a socket in /run, which becomes its own."""
