@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 _MACHINE_STATE: Final = r"""
-    (?: priv/(?:lock|jobs|upgrades|pool-identities) | ha/(?:timers|recovered|powered-off)
+    (?: priv/(?:ceph-guests|lock|jobs|upgrades|pool-identities) | ha/(?:timers|recovered|powered-off)
       | backup-(?:owners|postponed) | cloud-init | confinement/images | loose-volumes | pool-usage | recovery
       | detached-disks | replica-(?:losses|marks)
       | storage-identity
