@@ -115,5 +115,5 @@ def test_a_rate_limits_each_direction(node, receiver, host, sender):
     assert time.monotonic() - start > 20  # 6 MiB beyond the first burst take 24 s
     print(f"{size / (time.monotonic() - start) / (1 << 20):.2f} MiB/s")
     attach(node)
-    assert "tbf" not in (queues := sh(node, "tc qdisc show dev veth100i0"))
-    assert "ingress" not in queues
+    assert "tbf" not in sh(node, "tc qdisc show dev veth100i0")
+    assert "police" not in sh(node, "tc filter show dev veth100i0 ingress")

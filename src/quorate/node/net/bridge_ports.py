@@ -17,6 +17,7 @@ from quorate.base.process.commands import CommandError
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
 from quorate.node.host import Host
+from quorate.node.net.tag_filter import add_tag_filter, ensure_qdisc, remove_tag_filter
 from quorate.node.net.vlan_bridges import (
     BridgeError,
     disable_ipv6,
@@ -96,20 +97,24 @@ def attach(host: Host, port: Port) -> None:
     bridge = port.bridge
     if port.tag is not None and not is_aware:
         bridge = ensure_vlan_bridge(host, port.bridge, port.tag, bridge_mtu(host, port.bridge))
-    if not is_aware and any(last != NATIVE_VLAN for _, last in port.trunks):
-        host.out.warning(f"'trunks' of '{port.name}' has no effect: bridge '{port.bridge}' is not VLAN-aware")
-    link = ["ip", "link", "set", "dev", port.name]
+    link, address = ["ip", "link", "set", "dev", port.name], _high_mac(host, port.name)
     try:
         if _sysfs(host, port.name, "master").exists():
             host.run([*link, "down", "nomaster"])  # also drops its VLANs
+        if _sysfs(host, port.name, "address").read_text().strip() == address:  # it was connected before
+            remove_tag_filter(host, port.name)
+        if port.trunks and not is_aware:
+            # A switch may strip the native VLAN's tag, and then obey a second one behind it
+            tagged = ((max(first, NATIVE_VLAN + 1), last) for first, last in port.trunks)
+            add_tag_filter(host, port.name, (span for span in tagged if span[0] <= span[1]))
         disable_ipv6(host, port.name)
         # A bridge takes the lowest MTU and the lowest MAC address of its ports.
-        join = [*link, "address", _high_mac(host, port.name), "mtu", str(bridge_mtu(host, bridge))]
+        join = [*link, "address", address, "mtu", str(bridge_mtu(host, bridge))]
         host.run([*join, "master", bridge, "down" if is_aware else "up"])
         if is_aware:
             _set_vlans(host, port)
             host.run([*link, "up"])
-    except CommandError as err:
+    except (CommandError, OSError) as err:
         host.run([*link, "down", "nomaster"], check=False)
         raise BridgeError(f"cannot connect '{port.name}' to bridge '{bridge}': {err}") from err
 
@@ -129,8 +134,9 @@ def set_rate(host: Host, name: str, rate: float) -> None:
 
     Traffic to the guest is queued; traffic from it can only be dropped, which its TCP adapts to.
     """
-    for direction in ("root", "ingress"):
-        host.run(["tc", "qdisc", "del", "dev", name, direction], check=False)  # fails if there is none
+    policer = ["dev", name, "ingress", "prio", "50"]
+    for old in (["qdisc", "del", "dev", name, "root"], ["filter", "del", *policer]):
+        host.run(["tc", *old], check=False)  # fails if there is none
     if not 0 < rate <= MAX_RATE:
         return
     per_second = max(1, round(rate * RATE_UNIT))
@@ -138,8 +144,8 @@ def set_rate(host: Host, name: str, rate: float) -> None:
     police = ["basic", "police", *bucket, "mtu", "128kb", "drop"]  # segments are larger than the link's MTU
     try:
         host.run(["tc", "qdisc", "add", "dev", name, "root", "tbf", *bucket, "latency", "25ms"])
-        host.run(["tc", "qdisc", "add", "dev", name, "handle", "ffff:", "ingress"])
-        host.run(["tc", "filter", "add", "dev", name, "parent", "ffff:", "prio", "50", *police])
+        ensure_qdisc(host, name)
+        host.run(["tc", "filter", "add", *policer, *police])
     except CommandError as err:
         raise BridgeError(
             f"cannot limit the rate of '{name}', which needs the kernel modules sch_tbf, sch_ingress,"
