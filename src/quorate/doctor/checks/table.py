@@ -21,6 +21,7 @@ from quorate.doctor.checks.daemons import check_api, check_health_daemon, check_
 from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
 from quorate.doctor.checks.fork_server import check_fork_server
+from quorate.doctor.checks.guest_configs import check_guest_configs
 from quorate.doctor.checks.guests import check_guests
 from quorate.doctor.checks.ha import CHECKUP_SECONDS, check_fast_failover, ha_troubles
 from quorate.doctor.checks.limits import check_limits
@@ -155,6 +156,7 @@ CHECKS: Final = (
         "the VMs' disk images", lambda host: by_rules(host, vm_findings=review_images(host)), interval=RARE
     ),
     Check("the copies of shared storages", check_shared_copies, interval=REGULAR),
+    Check("the lines of guest configs", check_guest_configs),
     Check("the fork server", check_fork_server, interval=REGULAR),
     Check("the VMs' requirements", review_requirements, timeout=GUEST_TIMEOUT + 5),
     Check("the template indexes", check_template_indexes, interval=RARE),
