@@ -135,7 +135,12 @@ PROVOKED = {
             " conf qemu-server/117.conf 'scsi1: local:117/vm-117-disk-1.raw'",
         ),
         # Accepted, because a VM without an operating system cannot be rebooted
-        Fault("VM_UNCONFINED", "VM 109", "vm 109; qm start 109; qm confinement set 109 on", {"decide": 2}),
+        Fault(
+            "VM_UNCONFINED",
+            "VM 109",
+            "vm 109; qm confinement set 109 off; qm start 109; qm confinement set 109 auto",
+            {"decide": 2},
+        ),
         Fault(
             "CT_STRAY",
             "CT 118",
