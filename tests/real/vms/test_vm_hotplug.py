@@ -328,7 +328,11 @@ def test_usb_devices_come_and_go_with_their_controller(vm, guest, machine):
     guest.start(machine=machine, ostype="l26", vga="std")
     started = guest.devices
     assert "1234:5678" in refusal(vm, usb2="host=1234:5678")
-    guest.set(usb0="spice", usb1="host=99-1", tablet="0", revert="usb2")
+    assert "runs confined" in refusal(vm, usb2="host=99-1")
+    guest.set(revert="usb2")
+    vm.call("PUT", "confinement", mode="off")
+    guest.assert_survives_hibernation()
+    guest.set(usb0="spice", usb1="host=99-1", tablet="0")
     assert (guest.devices, guest.pending) == (started - {"tablet"} | {"xhci", "usb0", "usb1"}, set())
     guest.assert_survives_hibernation()
     guest.set(delete="usb0,usb1,tablet")

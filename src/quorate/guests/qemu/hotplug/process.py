@@ -85,16 +85,17 @@ class Process:
 
     def check(self, key: str, value: str) -> None:
         with _clean_failure(GuestError, OSError):
-            if is_confined(self._host.settings, self._vmid) and (
-                obstacle := hotplug_obstacle(self._host, key, value)
-            ):
-                raise StepError(f"it {obstacle}, and the VM runs confined: apply it with 'qm reboot'")
             if key in NICS:
                 check_taps(self._host, self._vmid, {key: value})
             elif key in DRIVES and (volume := Drive.parse(value).volume):
                 Storages(self._host).info(volume)
             elif key.startswith("usb"):
                 select_usb(self._host, self._vmid, key, value)
+            # Last: the advice suits only a change with which the VM would start
+            if is_confined(self._host.settings, self._vmid) and (
+                obstacle := hotplug_obstacle(self._host, key, value)
+            ):
+                raise StepError(f"it {obstacle}, and the VM runs confined: apply it with 'qm reboot'")
 
     def add(self, part: Part, conf: Conf) -> None:
         with _clean_failure(GuestError):
