@@ -179,6 +179,11 @@ class Kind(Enum):
         "a mounted share does not answer",
         "Whatever touches it waits until its server is back, guests and backups included.",
     )
+    SECRETS_NOT_RENEWED = (
+        _WARNING,
+        "a removed node knows Corosync's key or the keys of the certificates",
+        "Whoever has its disk can decrypt the members' traffic and pose as a node, until they are renewed.",
+    )
     REMOVED_NODE_RUNS = (
         _WARNING,
         "a node that was removed is still running with the cluster's key",
@@ -695,8 +700,8 @@ class Kind(Enum):
     )
     REPOSITORY_PASSWORD = (
         _WARNING,
-        "a repository's password may exist only in this cluster",
-        "If the cluster is lost, nobody can read its backups.",
+        "a password or key of backups may exist only in this cluster",
+        "If the cluster is lost, nobody can read those backups.",
     )
     REPOSITORY_DAMAGED = (
         _ERROR,
@@ -805,11 +810,6 @@ class Kind(Enum):
             "With ldap:// and the mode ldaps, quorate 0.4 sends passwords unencrypted: change those that"
             " were used. Later versions use STARTTLS, and logins fail if the server lacks it."
         ),
-    )
-    REALM_ENTRY_VANISHED = (
-        _WARNING,
-        "a user or group that has left the directory still gives access",
-        "The user's API tokens still work, and the group's members keep its permissions.",
     )
     REALM_NAME_AMBIGUOUS = (
         _WARNING,

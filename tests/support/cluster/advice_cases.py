@@ -326,6 +326,7 @@ NOT_TYPED = {
     "the repair is made in an editor": "SPLIT_POSSIBLE UNRESOLVABLE_ADDRESS",
     "needs a pool that Proxmox VE has deleted; a unit test makes the same call": "POOL_LIMIT_INEFFECTIVE",
     "the node stays removed, so the finding does not clear": "REMOVED_HERE",
+    "needs a removed node; the scheduler repairs it in test_node_lockout.py": "SECRETS_NOT_RENEWED",
     "pmxcfs and Corosync's unit repair it before the doctor runs": "OLD_CONFIGURATION",
     "needs a third host": "AWAITED_COPY HA_QUORUM_AT_RISK",
     "needs a node with its own kernel": (
@@ -334,7 +335,7 @@ NOT_TYPED = {
     "needs a Backup Server, and backups that are eight days old": "BACKUP_UNVERIFIED",
     "needs Ceph": "CEPH_MONITOR_ADDRESS CEPH_UNREACHABLE VM_SHARES_CEPH_KEY",
     "needs an ACME server, a directory or a security key": (
-        "CERTIFICATE_NOT_RENEWED REALM_ENTRY_VANISHED REALM_NAME_AMBIGUOUS SECOND_FACTORS_UNUSABLE"
+        "CERTIFICATE_NOT_RENEWED REALM_NAME_AMBIGUOUS SECOND_FACTORS_UNUSABLE"
     ),
     "needs a rolling update; test_upgrade_faults.py runs the same command": "UPGRADE_PAUSED",
     "needs a guest that writes; test_vm_run_states.py resumes such a VM": "VM_IO_ERROR",

@@ -13,6 +13,7 @@ from quorate.cluster import ha_guard, membership
 from quorate.cluster.keys import certificates as certs
 from quorate.cluster.removal import lockout, secret_renewal
 from quorate.cluster.removal.renewal_state import FILE, change_state, read_state
+from quorate.doctor.checks.secret_renewal import check_secret_renewal
 from quorate.scheduler import secret_renewal as scheduled
 from quorate.scheduler.kinds import KINDS
 from tests.unit.api.cluster_world import Api
@@ -112,9 +113,13 @@ def test_the_renewal_waits_for_an_offline_member(cluster):
     assert cluster.delnode() == 0
     cluster.schedule()
     assert (cluster.keys(), cluster.renewed(), cluster.ran("authkey")) == ("ABD", AT_ONCE, [])
+    assert [each.evidence for each in check_secret_renewal(cluster.host)] == [
+        "the secrets are not renewed after the removal of n3: n1 is offline"
+    ]
     cluster.online("n1", "n2")
     cluster.schedule()
     assert cluster.renewed() == AT_ONCE | LATER
+    assert check_secret_renewal(cluster.host) == []
 
 
 def test_keep_secrets_revokes_only_the_ssh_key(cluster):
@@ -209,7 +214,7 @@ def test_a_failed_renewal_resumes_later_without_another_ca(cluster):
     assert cluster.delnode() == 0
     ca = cluster.cfs.read(certs.CA_KEY)
     cluster.schedule()
-    assert "disk full" in read_state(cluster.cfs).error
+    assert "disk full" in check_secret_renewal(cluster.host)[0].evidence
     cluster.time.wait(secret_renewal.RETRY_SECONDS)
     cluster.schedule()
     assert (cluster.cfs.exists(FILE), cluster.cfs.read(certs.CA_KEY)) == (False, ca)

@@ -36,6 +36,7 @@ from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.removed_nodes import check_removed_nodes
 from quorate.doctor.checks.replication import check_lost_writes, check_replicas, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
+from quorate.doctor.checks.secret_renewal import check_secret_renewal
 from quorate.doctor.checks.served_certificate import check_served_certificate
 from quorate.doctor.checks.shared_copies import check_shared_copies
 from quorate.doctor.checks.shared_settings import check_shared_settings
@@ -186,6 +187,7 @@ CHECKS: Final = (
     Check("the limits of /etc/pve", check_limits),
     Check("the limits of pools", check_pool_limits),
     Check("shared settings", check_shared_settings, interval=REGULAR),
+    Check("the renewal of secrets", check_secret_renewal, interval=REGULAR),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),
     Check("the served certificate", check_served_certificate, interval=REGULAR),
