@@ -52,7 +52,7 @@ ABILITIES = {
     "cifs": "shared files",
     "nfs": "shared files checks-caller",
     "squashed": "shared files checks-caller",
-    "zfsdir": "files checks-caller",
+    "zfsdir": "files",
 }
 """Stated here, so that a case cannot pass because a driver denies a feature. ``unmaps``: an inactive volume
 has no device. A TPM on ``rbd`` needs the kernel's client. ``checks-caller``: a descriptor is not enough."""
@@ -336,6 +336,7 @@ def confined_guest_is_replicated_while_it_writes(storage, can):
     with unshared() if storage == "lvm" else nullcontext():
         create(scsi0=f"{local}:0.008,discard=on", scsi1=f"{storage}:0.004", scsihw="virtio-scsi-pci")
         replicate_twice()
+        destroy_all(storage)  # while its storage may have replicated volumes
 
 
 @contextmanager

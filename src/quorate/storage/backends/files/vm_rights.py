@@ -1,6 +1,6 @@
 """Gives a confined VM's user the rights on an image file that its file system asks for. Raises OSError.
 
-A descriptor does not carry the rights of the process that opened it. NFS 4.2 and ZFS check the caller at each
+A descriptor does not carry the rights of the process that opened it. NFS 4.2 checks the caller at each
 ``fallocate`` and ``ftruncate``, FUSE even at ``fstat``. A probe finds out what a file system needs.
 """
 
