@@ -11,6 +11,7 @@ from typing import Final
 from quorate.access.domains import Realm
 from quorate.access.store import change_users
 from quorate.access.users import UserConfig
+from quorate.base.json_text import parse_json
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 
@@ -33,7 +34,7 @@ def adopt_users(settings: Settings, name: str, realm: Realm) -> list[str]:
     """Prepare the users that an earlier realm of this name has left; return those who stay locked out."""
     cfs = Cfs(settings)
     try:
-        recorded = json.loads(cfs.read(_path(name)))
+        recorded = parse_json(cfs.read(_path(name)))
         users, is_same = {*recorded["users"]}, recorded["provider"] == _provider(realm)
     except (FileNotFoundError, ValueError, TypeError, KeyError):
         users, is_same = set(), False

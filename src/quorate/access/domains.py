@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from quorate.access.users import escape
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.config.lines import is_comment, split_lines, split_mark
 from quorate.config.parse_warnings import complain
 from quorate.config.sections import GRAMMAR, SectionFile, SectionType, Warnings, check_sections
@@ -238,7 +239,7 @@ def split_own_options(realms: Mapping[str, Realm], data: bytes) -> tuple[dict[st
 def _own_entries(data: bytes) -> dict[str, dict[str, Any]]:
     """Damage counts as empty: the defaults are the strict values."""
     try:
-        return {name: dict(entry) for name, entry in json.loads(data).items()}
+        return {name: dict(entry) for name, entry in parse_json(data).items()}
     except (ValueError, TypeError, AttributeError):
         return {}
 

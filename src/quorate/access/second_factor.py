@@ -16,6 +16,7 @@ from quorate.access.webauthn.party import WebAuthnError
 from quorate.base.clock import EARLIEST
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 
 MAX_TOTP_FAILURES: Final = 8
 """Consecutive wrong codes that lock TOTP until another factor or an administrator unlocks it. An attacker who
@@ -226,7 +227,7 @@ def parse_attempts(text: str) -> dict[str, Attempts]:
     another file.
     """
     try:
-        content = json.loads(text) if text.strip() else {}
+        content = parse_json(text) if text.strip() else {}
     except ValueError:
         return {}
     if not isinstance(content, dict):

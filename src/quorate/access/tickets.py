@@ -9,12 +9,12 @@ import base64
 import binascii
 import hashlib
 import hmac
-import json
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 
 if TYPE_CHECKING:  # imported on use, as in `keys`
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
@@ -97,7 +97,7 @@ def issue_time(ticket: str) -> int:
 def parse_deletions(data: bytes, now: float) -> dict[str, int]:
     """Parse `DELETIONS`, without entries that no valid ticket can precede. Damage counts as empty."""
     try:
-        found = {user: int(time) for user, time in json.loads(data).items()}
+        found = {user: int(time) for user, time in parse_json(data).items()}
     except (ValueError, TypeError, AttributeError, OverflowError):
         return {}
     return {user: time for user, time in found.items() if -GRACE < now - time < LIFETIME + GRACE}

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from quorate.acme.files import DIRECTORY, AcmeError, read_text, write_private
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, file_lock_id
 
 DEFAULT_ACCOUNT: Final = "default"
@@ -46,7 +47,7 @@ def read_account(cfs: Cfs, name: str) -> Account:
             f"ACME account '{name}' does not exist: run 'pvenode acme account register {name} EMAIL'"
         )
     try:
-        values = json.loads(read_text(cfs, path).removeprefix("\ufeff"))
+        values = parse_json(read_text(cfs, path).removeprefix("\ufeff"))
     except ValueError as err:
         raise AcmeError(f"'{cfs.root / path}' is not JSON: {err}") from err
     for key in ("key", "location", "directory"):

@@ -7,7 +7,6 @@ here knows how the daemon works, and nothing of pmxcfs/ is imported.
 from __future__ import annotations
 
 import errno
-import json
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,6 +20,7 @@ from quorate.base.clock import Clock
 from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 from quorate.base.settings import Settings
 from quorate.cfs.list_cache import GuestListCache
 from quorate.cfs.products import VERSION_KEY, Product, identify
@@ -503,7 +503,7 @@ class Cfs:
 
     def _json(self, path: str) -> dict[str, Any]:
         try:
-            found = json.loads(self.read(path))
+            found = parse_json(self.read(path))
         except (FileNotFoundError, ValueError) as e:
             raise CfsError(f"unable to read '{self.root / path}' - {e}") from e
         if not isinstance(found, dict):
@@ -549,7 +549,7 @@ def _read_pair(read: Callable[[str], bytes | None], path: str) -> tuple[bytes | 
 @lru_cache(maxsize=1)
 def _parse_guests(content: bytes) -> dict[int, Guest]:
     """Cached because some callers ask once for each guest."""
-    return _guests(json.loads(content))
+    return _guests(parse_json(content))
 
 
 def _guests(found: dict[str, Any]) -> dict[int, Guest]:

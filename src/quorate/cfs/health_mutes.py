@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, file_lock_id
 from quorate.config.availability.durations import parse_duration
 
@@ -65,7 +66,7 @@ def parse_end(text: str, now: float) -> int:
 
 def _read(cfs: Cfs) -> Mutes:
     try:
-        values = json.loads(cfs.read(FILE))
+        values = parse_json(cfs.read(FILE))
         if values["version"] != VERSION:
             raise ValueError(f"version {values['version']}")
         return {

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.health_mutes import read_mutes
 from quorate.doctor.advice import advice_lines
@@ -92,7 +93,7 @@ class Notifier:
     def _announced(self) -> Announced:
         saved = {}
         with suppress(ValueError, TypeError, LookupError):  # a damaged record only repeats the announcements
-            saved = dict(json.loads(self._host.cfs.read_fresh(FILE) or b"")["findings"])
+            saved = dict(parse_json(self._host.cfs.read_fresh(FILE) or b"")["findings"])
         return {key: nodes for key, nodes in (saved | self._unsaved).items() if nodes is not None}
 
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from quorate.access.user_file import change_text
 from quorate.access.users import AclEntry, parse_user_config
+from quorate.base.json_text import parse_json
 from quorate.config.guest import GuestFile
 from quorate.config.lines import Line, decode, encode, is_comment, split_lines
 from quorate.config.sections import SectionFile
@@ -70,7 +71,7 @@ def _users(texts: list[str], conflicts: list[str]) -> str:
 
 def _json(texts: list[str], conflicts: list[str]) -> str:
     try:
-        source, target, current = (json.loads(text or "{}") for text in texts)
+        source, target, current = (parse_json(text or "{}") for text in texts)
     except ValueError:
         conflicts.append(_WHOLE)
         return texts[2]

@@ -5,7 +5,6 @@ Equal text does not make them the same: an undo would hand one's permissions or 
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -15,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.access.store import SHADOW, TOKENS, USERS
 from quorate.access.users import parse_user_config, split_token
+from quorate.base.json_text import parse_json
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
@@ -163,7 +163,7 @@ def _changed(path: str, old: bytes | None, new: bytes | None) -> Iterator[Name]:
             yield from _account(f"{owner}@pve" if path == SHADOW else owner)
     elif path == "priv/tfa.cfg":
         with suppress(ValueError, AttributeError):
-            for owner in _differing(*(json.loads(text or "{}").get("users", {}) for text in texts)):
+            for owner in _differing(*(parse_json(text or "{}").get("users", {}) for text in texts)):
                 yield from _account(owner)
     elif re.fullmatch(SECTION_FILES, path):
         sections = (

@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from quorate.access.users import escape
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, file_lock_id
 from quorate.config.backup.jobs import FILE
 from quorate.config.sections import SectionFile
@@ -84,7 +85,7 @@ def encoded(key: str, value: object) -> str:
 
 def read_last_run(cfs: Cfs, job: str) -> LastRun | None:
     with suppress(FileNotFoundError, ValueError, TypeError, LookupError, OverflowError, UpidError):
-        state = json.loads(cfs.read(_state_file(job)))
+        state = parse_json(cfs.read(_state_file(job)))
         if "upid" in state:
             upid = Upid.parse(str(state["upid"]))
             return LastRun(upid.starttime, upid)

@@ -15,6 +15,7 @@ from typing import Final
 from quorate.access.directory import AuthenticationError, directory_of
 from quorate.access.domains import Realm
 from quorate.access.tickets import GRACE, LIFETIME
+from quorate.base.json_text import parse_json
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, file_lock_id
 
@@ -67,7 +68,7 @@ def _limit(realms: Mapping[str, Realm], user: str) -> int:
 def _read(cfs: Cfs, realms: Mapping[str, Realm]) -> dict[str, int]:
     """Return the logins from which a valid ticket can still descend. Damage counts as empty."""
     try:
-        logins = {user: int(when) for user, when in json.loads(cfs.read(FILE)).items()}
+        logins = {user: int(when) for user, when in parse_json(cfs.read(FILE)).items()}
     except (FileNotFoundError, ValueError, TypeError, AttributeError, OverflowError):
         return {}
     now = time.time()

@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.json_text import parse_json
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.guest_records.backup_status import records_lock
@@ -51,7 +52,7 @@ def write_result(cfs: Cfs, vmid: int, result: RestoreResult) -> None:
 
 def read_in_progress(cfs: Cfs, node: str) -> InProgress | None:
     with suppress(ValueError, LookupError, TypeError):
-        values = json.loads(cfs.read_fresh(_progress_path(node)) or b"")
+        values = parse_json(cfs.read_fresh(_progress_path(node)) or b"")
         if values["version"] == VERSION:
             return InProgress(
                 int(values["temporary"]), int(values["vmid"]), values["archive"], int(values["backup_time"])

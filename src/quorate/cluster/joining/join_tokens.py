@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from quorate.base.errors import ClusterError
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.log import record
 from quorate.cluster import conffile
@@ -119,7 +120,7 @@ def _changing(host: Host) -> Iterator[Entries]:
 def _read(host: Host) -> Entries:
     """Read the tokens, skipping expired ones and future-dated ones, which could stay valid for years."""
     try:
-        found = json.loads(host.cfs.read(FILE))
+        found = parse_json(host.cfs.read(FILE))
     except FileNotFoundError:
         return {}
     except ValueError as err:

@@ -12,6 +12,7 @@ from dataclasses import asdict, field, fields
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, file_lock_id
 
 FILE: Final = "priv/secret-renewal.json"
@@ -40,7 +41,7 @@ class RenewalState:
 def read_state(cfs: Cfs) -> RenewalState:
     """A damaged file asks for all steps."""
     try:
-        values, empty = json.loads(cfs.read(FILE)), RenewalState()
+        values, empty = parse_json(cfs.read(FILE)), RenewalState()
         known = {each.name: type(getattr(empty, each.name)) for each in fields(empty)}
         return RenewalState(**{name: kind(values[name]) for name, kind in known.items() if name in values})
     except FileNotFoundError:

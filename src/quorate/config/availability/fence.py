@@ -16,6 +16,7 @@ from dataclasses import field
 from typing import Final, TypeAlias
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.config.availability.ha_model import Problem
 from quorate.config.lines import line_end, split_lines, split_mark
 
@@ -181,7 +182,7 @@ def parse_secrets(content: bytes) -> Secrets:
                 node: parse_options([f"{key}={value}" for key, value in options.items()])
                 for node, options in nodes.items()
             }
-            for device, nodes in json.loads(content or b"{}").items()
+            for device, nodes in parse_json(content or b"{}").items()
         }
     except (ValueError, AttributeError):
         raise ValueError(f"'{SECRETS_FILE}' is damaged: remove it and set the passwords again") from None

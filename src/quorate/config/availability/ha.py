@@ -5,12 +5,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from quorate.base.errors import QuorateError
+from quorate.base.json_text import parse_json
 from quorate.config.availability.ha_sections import Entry, Format, HaFile
 from quorate.config.parse_warnings import complain
 from quorate.config.sections import SectionType
@@ -127,7 +127,7 @@ def parse_rules(text: str) -> dict[str, tuple[str, Mapping[str, object]]]:
 def parse_state(content: bytes) -> dict[str, Any]:
     """A file in which a manager tells its state; an empty object where it is missing or being written."""
     try:
-        found = json.loads(content or b"{}")
+        found = parse_json(content or b"{}")
     except ValueError:
         return {}
     return found if isinstance(found, dict) else {}

@@ -11,6 +11,7 @@ from dataclasses import field, replace
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 
 DIRECTORY: Final = "backup-owners"
 VERSION: Final = 1
@@ -95,7 +96,7 @@ def without_pool(periods: Sequence[Period], pool: str) -> list[Period]:
 
 def format_periods(periods: Sequence[Period], previous: bytes = b"") -> bytes:
     """``previous``: the record to replace. Its unknown keys are kept, unless it is damaged."""
-    kept = {} if DAMAGED in parse_periods(previous) else json.loads(previous)
+    kept = {} if DAMAGED in parse_periods(previous) else parse_json(previous)
     entries = [
         {**each.unknown, **{key: getattr(each, key) for key in _KEYS if getattr(each, key) != ""}}
         for each in periods
@@ -105,7 +106,7 @@ def format_periods(periods: Sequence[Period], previous: bytes = b"") -> bytes:
 
 def parse_periods(content: bytes) -> list[Period]:
     try:
-        values = json.loads(content)
+        values = parse_json(content)
         if values["version"] != VERSION:
             return [DAMAGED]
         return [

@@ -10,6 +10,7 @@ from dataclasses import asdict, field, replace
 from typing import Any, Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.config.backup.status import DIRECTORY
 
 VERSION: Final = 1
@@ -148,7 +149,7 @@ def state_path(storage: str) -> str:
 def parse_state(content: bytes) -> RepositoryState:
     """A damaged file counts as a repository that was never maintained, which is a finding."""
     try:
-        data = json.loads(content)
+        data = parse_json(content)
     except ValueError:
         return RepositoryState()
     if not isinstance(data, dict) or data.get("version") != VERSION:

@@ -12,6 +12,7 @@ from dataclasses import field, replace
 from typing import Any, Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 
 DIRECTORY: Final = "backup-status"
 VERSION: Final = 1
@@ -165,7 +166,7 @@ def origin_path(vmid: int) -> str:
 def parse_status(content: bytes) -> BackupStatus:
     """Return an empty status for a damaged file, or one of another version."""
     try:
-        data = json.loads(content)
+        data = parse_json(content)
     except ValueError:
         return BackupStatus()
     if not isinstance(data, dict) or data.get("version") != VERSION:

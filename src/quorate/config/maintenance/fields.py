@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from typing import Any, Final, TypeVar, cast
 
+from quorate.base.json_text import parse_json
+
 T = TypeVar("T")
 
 VERSION: Final = 1
@@ -15,7 +17,7 @@ VERSION: Final = 1
 
 def parse_object(data: bytes) -> dict[str, Any]:
     """Return a record's keys without its version. Raises ValueError."""
-    values = json.loads(data)
+    values = parse_json(data)
     if not isinstance(values, dict):
         raise ValueError("expected a JSON object")
     if (version := values.pop("version", None)) != VERSION:

@@ -13,6 +13,7 @@ from enum import StrEnum
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, CfsError
 
 DIRECTORY: Final = "ha/recovered"
@@ -47,7 +48,7 @@ def write_note(cfs: Cfs, note: Note) -> None:
 def read_note(cfs: Cfs, vmid: int, node: str) -> Note | None:
     """Return the note for a node. A damaged one counts as `Role.FENCED` without an owner, the safest kind."""
     try:
-        values = json.loads(cfs.read(_path(vmid, node)))
+        values = parse_json(cfs.read(_path(vmid, node)))
         return Note(vmid=vmid, node=node, role=Role(values["role"]), owner=values.get("owner"))
     except FileNotFoundError:
         return None

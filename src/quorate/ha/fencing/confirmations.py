@@ -7,6 +7,7 @@ from dataclasses import asdict
 
 from quorate.base.dataclass import dataclass
 from quorate.base.durable import is_temporary
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.availability.fence import POWERED_OFF_DIR
 from quorate.corosync.partition import read_partition
@@ -52,7 +53,7 @@ def present_nodes(cfs: Cfs) -> frozenset[str]:
 def read_confirmation(cfs: Cfs, node: str) -> Confirmation | None:
     """Return a node's record, or None if it is missing or damaged. Raises CfsError."""
     try:
-        data = json.loads(cfs.read(f"{POWERED_OFF_DIR}/{node}"))
+        data = parse_json(cfs.read(f"{POWERED_OFF_DIR}/{node}"))
         return Confirmation(by=str(data["by"]), method=str(data["method"]), time=int(data["time"]))
     except (FileNotFoundError, ValueError, KeyError, TypeError, OverflowError):
         return None

@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.durable import write_file
+from quorate.base.json_text import parse_json
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.ha.watchdog.kernel import CARD_RESET, read_attribute
@@ -103,7 +104,7 @@ def _dump(reset: Reset) -> bytes:
 
 def _parse(content: bytes) -> Reset | None:
     try:
-        values = json.loads(content)
+        values = parse_json(content)
         reset = Reset(int(values["time"]), str(values["reason"]))
         time.ctime(reset.time)
     except (ValueError, TypeError, KeyError, OverflowError, OSError):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs
 from quorate.config.replication import Job, load_jobs, set_job
 from quorate.guests.core.replicas.jobs import editing, local_jobs
@@ -40,7 +40,7 @@ def forget_former_limit(cfs: Cfs, vmid: int) -> None:
 
 def _read(cfs: Cfs, vmid: int) -> int | None:
     with suppress(FileNotFoundError, ValueError, TypeError, KeyError, OverflowError):
-        return max(0, int(json.loads(cfs.read(_path(vmid)))["max_loss"])) or None
+        return max(0, int(parse_json(cfs.read(_path(vmid)))["max_loss"])) or None
     return None
 
 

@@ -10,13 +10,14 @@ import json
 import re
 from collections.abc import Collection, Iterable
 
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs
 
 
 def read_left_disks(cfs: Cfs, vmid: int, node: str) -> dict[str, int]:
     """Return the time of the recovery by volume ID. A damaged record counts as empty."""
     try:
-        return {volid: int(time) for volid, time in json.loads(cfs.read(_path(node, vmid))).items()}
+        return {volid: int(time) for volid, time in parse_json(cfs.read(_path(node, vmid))).items()}
     except (FileNotFoundError, ValueError, TypeError, AttributeError, OverflowError):
         return {}
 

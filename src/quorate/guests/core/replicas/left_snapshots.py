@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable
 
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -60,7 +61,7 @@ def delete_obsolete(
 def _read(cfs: Cfs, vmid: int, node: str) -> set[Left]:
     """A damaged record counts as empty, which keeps the snapshots."""
     try:
-        return {(str(volid), str(name)) for volid, name in json.loads(cfs.read(_path(node, vmid)))}
+        return {(str(volid), str(name)) for volid, name in parse_json(cfs.read(_path(node, vmid)))}
     except (FileNotFoundError, ValueError, TypeError):
         return set()
 

@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs
 from quorate.guests.core.replicas.jobs import read_jobs
 
@@ -38,7 +39,7 @@ def recent_losses(cfs: Cfs, now: float) -> dict[int, str]:
     losses = {}
     for vmid in {job.guest for job in read_jobs(cfs)} if cfs.exists(DIRECTORY) else ():
         try:
-            record = json.loads(cfs.read(f"{DIRECTORY}/{vmid}"))
+            record = parse_json(cfs.read(f"{DIRECTORY}/{vmid}"))
             if now - record["time"] < SHOWN_SECONDS:
                 losses[vmid] = "; ".join(record["notes"])
         except (FileNotFoundError, ValueError, TypeError, KeyError):

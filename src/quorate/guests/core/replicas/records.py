@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.base.json_text import parse_json
 from quorate.cfs.client import Cfs
 from quorate.cfs.peers import proxmox_nodes
 from quorate.config.replication import Job
@@ -76,7 +77,7 @@ def keep_confirmed_time(cfs: Cfs, job: Job) -> None:
 def read_recorded(cfs: Cfs, job: Job) -> Replica | None:
     """Return the record without confirmations. One that is damaged or of a later version counts as none."""
     try:
-        values = json.loads(cfs.read(_path(job.target, job.guest)))
+        values = parse_json(cfs.read(_path(job.target, job.guest)))
         if (values["version"], values["job"]) != (VERSION, job.id) or job.remove_job:
             return None
         volumes = tuple(map(str, values["volumes"]))

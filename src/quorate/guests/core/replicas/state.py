@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from quorate.base.durable import write_file
+from quorate.base.json_text import parse_json
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.settings import Settings
 from quorate.config.replication import Job
@@ -126,7 +127,7 @@ def keep_only(settings: Settings, read_jobs: Callable[[], Collection[Job]]) -> N
 def parse_entries(text: str) -> Entries:
     """Parse what ``pvesr set-state`` is given. Raises ReplicationError."""
     try:
-        return _checked(json.loads(text))
+        return _checked(parse_json(text))
     except ValueError as err:
         raise ReplicationError(f"invalid replication state: {err}") from err
 
@@ -161,7 +162,7 @@ def _stored_key(entries: Entries, job: Job) -> str:
 
 
 def _parse(content: bytes) -> dict[str, Entries]:
-    guests = json.loads(content.strip() or b"{}")
+    guests = parse_json(content.strip() or b"{}")
     if not isinstance(guests, dict):
         raise ValueError("expected an object")
     for vmid, entries in guests.items():
