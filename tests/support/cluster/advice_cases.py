@@ -326,7 +326,6 @@ NOT_TYPED = {
     "the repair is made in an editor": "SPLIT_POSSIBLE UNRESOLVABLE_ADDRESS",
     "needs a pool that Proxmox VE has deleted; a unit test makes the same call": "POOL_LIMIT_INEFFECTIVE",
     "the node stays removed, so the finding does not clear": "REMOVED_HERE",
-    "needs a removed node; the scheduler repairs it in test_node_lockout.py": "SECRETS_NOT_RENEWED",
     "pmxcfs and Corosync's unit repair it before the doctor runs": "OLD_CONFIGURATION",
     "needs a third host": "AWAITED_COPY HA_QUORUM_AT_RISK",
     "needs a node with its own kernel": (

@@ -533,6 +533,8 @@ def test_the_table_has_every_trouble() -> None:
         and k is not Kind.TEMPLATE_INDEX  # tests/real/containers/test_pveam.py
         and not k.name.startswith(("SAN_", "STORAGE_READ_ONLY", "STORAGE_DIFFERS"))  # tests/unit/storage
         and k is not Kind.PACKAGES_UNFINISHED  # tests/unit/upgrade
+        and k is not Kind.SECRETS_NOT_RENEWED  # tests/unit/cluster/test_lockout.py
+        and k is not Kind.GUESTS_STRANDED  # tests/lab/ha/test_node_recovery.py
         and k is not Kind.SETTING_DISCARDED  # tests/unit/config
         and k not in (Kind.CONFIG_DROPPED, Kind.GUEST_VANISHED, Kind.HISTORY_FAILING)  # in the lab
         and not k.name.startswith(("POOL_LIMIT", "POOL_OVER"))  # tests/unit/api/guests/test_pool_limits.py

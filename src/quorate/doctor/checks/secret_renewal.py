@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quorate.cluster.removal.renewal_state import read_state
-from quorate.doctor.advice import manual
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 
@@ -18,6 +17,5 @@ def check_secret_renewal(host: Host) -> list[Trouble]:
     if not (reason := blocker(host) or state.error):
         return []  # it is about to start, or running
     evidence = f"the secrets are not renewed after the removal of {', '.join(state.nodes)}: {reason}"
-    node = next(iter(state.nodes), "NODE")
-    again = manual("to try again at once", f"pvecm delnode {node} --renew-secrets")
-    return [Trouble(Kind.SECRETS_NOT_RENEWED, evidence, (again,), CLUSTER)]
+    # `pvescheduler` tries again. A repeated `delnode` would remove a host that has joined under that name
+    return [Trouble(Kind.SECRETS_NOT_RENEWED, evidence, ("pvecm status",), CLUSTER)]

@@ -341,6 +341,7 @@ def test_replication_of_the_nodes_guests(api):
             "last_try": 9,
             "fail_count": 1,
             "error": "no route",
+            "overdue": 1,
         }
     ]
     assert api("GET", "/nodes/n1/replication/100-0") == [

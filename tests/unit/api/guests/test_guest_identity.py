@@ -48,6 +48,8 @@ def write_records(host, vmid=400):
     cfs.write(f"protection/{vmid}.json", b'{"version": 1, "max_loss": 60}')
     touch(cfs.root / f"nodes/n2/released-volumes/{vmid}")
     touch(cfs.root / f"confinement/{vmid}")
+    touch(cfs.root / f"cloud-init/{vmid}.json")
+    touch(cfs.root / f"detached-disks/{vmid}.json")
     touch(cfs.root / f"nodes/n2/restoring/{vmid}")
     touch(host.settings.at(f"/var/log/pve/lxc/{vmid}.log"))
     touch(screenshot_path(host.settings, vmid))
