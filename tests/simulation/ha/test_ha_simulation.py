@@ -108,11 +108,11 @@ def test_order_that_only_the_cut_off_node_has_does_not_disarm_its_watchdog(event
     assert [name for _, name, _ in world.resets] == ["n1"]
 
 
-def test_node_that_returns_while_the_master_hangs_obeys_the_late_fence_order() -> None:
+def test_node_that_returns_while_the_master_hangs_is_not_reset_again() -> None:
     events = (46.0, "kill_pmxcfs", "n3", 133.9), (132.16, "trap", "WriteManagerStatus", 0, "pause", 42.0)
     world = World(with_events(*events, seed=177654, boot_seconds=90, seconds=188))
     world.run()
-    assert [name for _, name, _ in world.resets] == ["n3", "n3"]
+    assert [name for _, name, _ in world.resets] == ["n3"]
     assert len(world.guests.running["vm:100"]) == 1
 
 
