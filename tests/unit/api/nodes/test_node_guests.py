@@ -151,8 +151,11 @@ def test_stopall_is_a_task(
         settings.at(path).write_text(text)
     api = Api(settings)
     given: dict[str, Any] = {"timeout": "5", "force-stop": "0", "max-workers": "2"}
-    assert api("POST", "/nodes/n1/stopall", **given) == "UPID"
-    assert started == [("stopall", "", "root@pam")]
+    with pytest.raises(ApiError, match=r"still running: VM 100.*--force-stop 1"):
+        api("POST", "/nodes/n1/stopall", **given)
+    assert "Stopping VM 100 failed: it hangs" in capsys.readouterr().err
+    assert api("POST", "/nodes/n1/stopall", **given | {"force-stop": "1"}) == "UPID"
+    assert started[-1] == ("stopall", "", "root@pam")
     assert capsys.readouterr().err.splitlines() == [
         "Stopping VM 100 (timeout = 5 seconds)",
         "Stopping VM 100 failed: it hangs",

@@ -11,6 +11,7 @@ from typing import Final
 from quorate.api.operations.cluster.options import options_of
 from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.guests.core.errors import GuestError
 from quorate.guests.core.startup import LocalGuest, worker_count
 from quorate.guests.workflows.cluster_actions import Action, run_action
 from quorate.guests.workflows.node_actions import LocalPower, StartSteps, start_guests, stop_guests
@@ -58,6 +59,11 @@ def _stop(
             timeout=timeout,
             force=force_stop,
         )
+        if failed and not force_stop:  # a script may power the node off next
+            raise GuestError(
+                f"still running: {', '.join(guest.label for guest in failed)}. Allow more time with"
+                " --timeout, or kill them with --force-stop 1"
+            )
         _tell_failed("stop", failed)
         if not failed:
             syslog.syslog(syslog.LOG_INFO, f"<{ctx.user}> all VMs and CTs stopped")
