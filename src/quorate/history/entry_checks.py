@@ -14,7 +14,7 @@ from quorate.config.availability.ha_sections import HaFile
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile
 from quorate.guests.replication.editing import check_new_job
-from quorate.ha.editing import check_guest, rule_errors
+from quorate.ha.editing import check_guest, check_votes, rule_errors
 from quorate.ha.engine.placement.rules import check_node_names
 from quorate.ha.store import HaStore
 from quorate.history.edits import Edit
@@ -49,9 +49,11 @@ def _replication_jobs(host: Host, before: str, after: str) -> Iterator[str]:
 
 def _ha_resources(host: Host, before: str, after: str) -> Iterator[str]:
     old, new = (HaFile(ha.RESOURCES, text).entries for text in (before, after))
+    store = HaStore(host)
     for sid in sorted(new.keys() - old.keys()):
         try:
-            check_guest(HaStore(host), sid)
+            check_guest(store, sid)
+            check_votes(store, sid, store.owners()[sid])
         except QuorateError as err:
             yield str(err)
 

@@ -65,6 +65,15 @@ def test_entry_that_its_command_refuses_is_a_conflict(host, path, source, target
     assert reason in " ".join(conflicts(host, path, source, target, since))
 
 
+def test_ha_resource_that_would_endanger_its_node_is_a_conflict(host):
+    nodes = "".join(f"node {{\nname: n{n}\nnodeid: {n}\nring0_addr: 10.0.0.{n}\n}}\n" for n in (1, 2))
+    host.settings.corosync_conf.parent.mkdir(parents=True)
+    host.settings.corosync_conf.write_text(
+        f"nodelist {{\n{nodes}}}\nquorum {{\nprovider: corosync_votequorum\n}}\ntotem {{\nversion: 2\n}}\n"
+    )
+    assert "'n1' loses quorum" in " ".join(conflicts(host, "ha/resources.cfg", "", "vm: 100\n"))
+
+
 @pytest.mark.parametrize(
     ("path", "source", "target"),
     [
