@@ -46,6 +46,7 @@ def back_up(context: RunContext, outcome: Outcome) -> None:
         else:
             name, outcome.size = _save(context, directory := _private_directory(context), int(started))
             outcome.archive = str(directory.path / name)
+            context.record_job(name)
         context.log.info(f"saved '{outcome.archive}' ({format_size(outcome.size)})")
         if outcome.archive.endswith(backups.ENCRYPTED) and config_key.is_unconfirmed(context.host.cfs):
             context.log.info("it is encrypted: store the output of 'pmxcfs-backup recovery-sheet' elsewhere")

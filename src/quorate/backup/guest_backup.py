@@ -21,7 +21,7 @@ from quorate.backup.archives.directory import (
     partial_name,
     size_line,
 )
-from quorate.backup.archives.job_retention import TargetJobs
+from quorate.backup.archives.job_retention import TargetJobs, job_of_run
 from quorate.backup.archives.origin import Origin, origin_of, own_archives
 from quorate.backup.archives.retention import Retention
 from quorate.backup.archives.writing import TargetStalledError, open_sink
@@ -33,7 +33,9 @@ from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
 from quorate.base.dataclass import dataclass
 from quorate.cfs.client import CfsError, Guest
+from quorate.cfs.guest_records.backup_jobs import read_record, write_record
 from quorate.cfs.guest_records.identity import verify_guest
+from quorate.config.backup.job_record import config_subject
 from quorate.config.backup.options import expand_notes
 from quorate.config.backup.owners import DAMAGED, owners_path
 from quorate.config.guest import PENDING
@@ -70,6 +72,15 @@ class RunContext:
         for problem in jobs.problems:
             self.log.warning(f"nothing is pruned, since it is unknown what the jobs keep: {problem}")
         return jobs
+
+    def record_job(self, name: str, vmid: int | None = None) -> None:
+        """Record the job of a guest's new backup, or of a dump of the cluster's configuration."""
+        cfs, subject = self.host.cfs, vmid or config_subject(self.host.node)
+        try:
+            if (job := job_of_run(self.host, self.options)) is not None:
+                write_record(cfs, subject, read_record(cfs, subject).with_backup(job, name))
+        except CfsError as err:
+            self.log.warning(f"unable to record the backup's job, so it may be kept longer: {err}")
 
     def config_retention(self) -> Retention:
         """Return the retention for the dumps of the cluster's configuration."""
@@ -240,9 +251,13 @@ class GuestBackup:
                 current, pending = file.current.values, file[PENDING[self._kind]].values
                 self._pending = new_volumes(current, pending)
                 self._outgoing = new_volumes({**current, **pending}, current)
-            choices = sources.choose_volumes(self._kind, file.current.values)
+            choices = sources.choose_volumes(
+                self._kind, file.current.values, exclude_paths=self.options.exclude_paths
+            )
             self._disks = [each.key for each in choices if each.included]
             self._save(source)
+        if self._store is not None:
+            self._context.record_job(self._name, self._vmid)
         if _excludes_all_disks(self._kind, values):
             self.log.warning("all disks are excluded: the archive has no guest data, and nothing is pruned")
         else:
@@ -352,6 +367,11 @@ class GuestBackup:
         # Archives from the future, after a clock was wrong, must not displace the new one
         count = directory.prune(listing, retention, self.log.info, spare=self._name)
         self.log.info(f"pruned {count} backup(s){' not covered by keep-retention policy' if count else ''}")
+        if count:
+            expired = {name for name, mark in listing.marks(retention).items() if mark == "remove"}
+            with suppress(CfsError):  # the entries of deleted backups only take space
+                record = read_record(self._host.cfs, self._vmid).without(expired - {self._name})
+                write_record(self._host.cfs, self._vmid, record)
 
     def _conclude(self) -> None:
         error = self._outcome.error

@@ -16,7 +16,6 @@ from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, OPTIONS, as_text, read_defaults
 from quorate.config.lines import decode
 
-STANDARD_EXCLUDES: Final = ("/tmp/?*", "/var/tmp/?*", "/var/run/?*.pid")
 IDLE_PRIORITY: Final = 8
 TARGET_KEYS: Final = frozenset(("storage", "dumpdir", "stdout"))
 _RETENTION_KEYS: Final = ("prune-backups", "maxfiles")
@@ -90,10 +89,8 @@ class Options:
             stop_timeout=self["stopwait"] * 60,
             bwlimit=self["bwlimit"],
             fleecing_storage=fleecing.get("storage") if fleecing.get("enabled") else None,
-            exclude_paths=(
-                *(self["exclude-path"] or ()),
-                *(STANDARD_EXCLUDES if self["stdexcludes"] else ()),
-            ),
+            exclude_paths=tuple(self["exclude-path"] or ()),
+            standard_excludes=bool(self["stdexcludes"]),
             ionice=self.ionice(),
         )
 

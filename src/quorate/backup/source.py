@@ -46,7 +46,7 @@ class SourceOptions:
     """KiB/s, 0 for none. The sink applies it; a source needs it only for copies of its own."""
     fleecing_storage: str | None = None
     exclude_paths: tuple[str, ...] = ()
-    """Including the standard ones, unless they are switched off."""
+    standard_excludes: bool = False
     ionice: tuple[str, ...] = ()
     """Precedes commands that read the guest's data; never one that starts the guest."""
 

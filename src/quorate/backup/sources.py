@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from quorate.backup.source import BackupError, Source, VolumeChoice
@@ -31,7 +31,9 @@ def load_source(host: Host, kind: str, vmid: int) -> Source:
     return VmSource(host, vmid)
 
 
-def choose_volumes(kind: str, config: Mapping[str, str], *, is_stored: bool = False) -> list[VolumeChoice]:
+def choose_volumes(
+    kind: str, config: Mapping[str, str], *, is_stored: bool = False, exclude_paths: Sequence[str] = ()
+) -> list[VolumeChoice]:
     """Return which of a guest's volumes a backup includes. No I/O.
 
     ``is_stored``: the config is from a backup; return which volumes that backup contains.
@@ -39,7 +41,7 @@ def choose_volumes(kind: str, config: Mapping[str, str], *, is_stored: bool = Fa
     if kind == "lxc":
         from quorate.backup.container import source as container_source
 
-        return container_source.choose_volumes(config, is_stored=is_stored)
+        return container_source.choose_volumes(config, is_stored=is_stored, exclude_paths=exclude_paths)
     from quorate.backup.vm import source as vm_source
 
     return vm_source.choose_volumes(config)

@@ -73,8 +73,11 @@ class Backups:
             for each in entries(config)
             if not each.key.startswith(("efidisk", "tpmstate"))
         }
+        exclusions = {tuple(job.values.get("exclude-path", ())) for job in jobs} or {()}
         try:
-            choices = [each for each in choose_volumes(guest.kind, config) if each.key in disks]
+            by_job = [choose_volumes(guest.kind, config, exclude_paths=each) for each in exclusions]
+            best = (max(same, key=lambda each: each.included) for same in zip(*by_job, strict=True))
+            choices = [each for each in best if each.key in disks]
         except (ValueError, QuorateError) as err:
             return Answer("warning", f"its config cannot be backed up: {err}", "BACKUP_JOB_INVALID")
         missing = [

@@ -3,6 +3,7 @@
 import re
 import subprocess
 import tarfile
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,12 +12,15 @@ from quorate.api.operations.nodes.guest import vzdump
 from quorate.backup import report, run
 from quorate.backup.container.archive import write_head
 from quorate.backup.guest_backup import GuestBackup
+from quorate.backup.status import read_status
 from quorate.guests.core.config.store import ConfigStore, is_locked
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
 from quorate.guests.lxc.create import Draft
+from quorate.guests.migration import late_stop
 from quorate.guests.workflows.container import Container
 from quorate.schema import ApiError
+from quorate.tasks import TaskInterrupted
 from tests.real.backup.support_backup import kill_self, run_until_killed
 from tests.real.containers.support_templates import BASE, tar
 from tests.real.containers.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
@@ -136,6 +140,72 @@ def test_older_backup_replaces_no_volume_that_it_lacks(node):
     assert (node.values()["mp0"], node.inside("cat srv/file")) == (before["mp0"], "mine\n")
     unused = [value for key, value in node.values().items() if key.startswith("unused")]
     assert unused == [before["mp1"].partition(",")[0]]
+
+
+def unused_volumes(node):
+    return [value for key, value in node.values().items() if key.startswith("unused")]
+
+
+@pytest.mark.parametrize("excluded_by", ["flag", "path"])
+def test_restore_keeps_a_volume_that_was_excluded_after_the_backup(node, excluded_by):
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/srv", ostype="unmanaged")
+    node.inside("echo saved > srv/file; chown 100000:100000 srv/file")
+    archive, point = back_up(node), node.values()["mp0"]
+    if excluded_by == "flag":
+        node.api("PUT", "/nodes/n1/lxc/100/config", mp0=f"{point},backup=0")
+    else:
+        back_up(node, **{"exclude-path": ["/srv"]})
+    restore(node, archive, 100, force=1)
+    assert unused_volumes(node) == node.volids("disks") == [point.partition(",")[0]]
+
+
+@pytest.mark.parametrize("path", ["var", "var/tmp", "var/tmp/work"])
+def test_standard_exclusions_spare_a_volumes_data(node, path):
+    node.create(rootfs="disks:0", mp0=f"disks:0,mp=/{path}", ostype="unmanaged")
+    node.inside("mkdir -p tmp var/tmp/work; echo saved | tee tmp/x > var/tmp/work/x; chown -R 100000 tmp var")
+    restore(node, back_up(node), 100, force=1)
+    assert (node.inside("cat var/tmp/work/x; ls tmp"), unused_volumes(node)) == ("saved\n", [])
+
+
+def test_volume_that_an_exclude_path_covers_counts_as_excluded(node, capsys):
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/srv/a", ostype="unmanaged")
+    node.inside("echo mine > srv/a/file")
+    before, archive = node.values()["mp0"], back_up(node, **{"exclude-path": ["/srv"]})
+    assert "excluding volume mount point mp0 ('/srv/a') from backup (exclude-path)" in capsys.readouterr().out
+    assert read_status(node.host.cfs, 100).disks == ["rootfs"]
+    restore(node, archive, 100, force=1)
+    assert (node.values()["mp0"], node.inside("cat srv/a/file")) == (before, "mine\n")
+    restore(node, archive, 101)
+    assert "backup=0" not in node.values(101)["mp0"]
+
+
+def test_backup_that_claims_a_volume_but_has_none_of_its_files_does_not_free_it(node):
+    """Version 0.5 wrote these for a volume below an excluded path."""
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/var/tmp/work,backup=1", ostype="unmanaged")
+    before = node.values()
+    restore(node, planted(node, node.config().to_text()), 100, force=1)
+    assert unused_volumes(node) == node.volids("disks") == [before["mp0"].partition(",")[0]]
+
+
+@pytest.mark.parametrize("error", [GuestError("container did not stop"), TaskInterrupted("interrupt")])
+def test_container_that_outlasts_its_stop_mode_backup_is_started_again(node, monkeypatch, error):
+    node.create(rootfs="disks:0", ostype="unmanaged")
+    monkeypatch.setattr(Container, "is_stopped", lambda _: False)
+    monkeypatch.setattr(Container, "shutdown", Mock(side_effect=error))
+    monkeypatch.setattr(late_stop, "watch", watch := Mock())
+    with pytest.raises(ApiError, match=r"job errors|interrupted"):
+        back_up(node, mode="stop")
+    assert ([call.args[1] for call in watch.call_args_list], node.values().get("lock")) == ([100], None)
+
+
+def test_restart_that_an_abort_interrupts_is_repeated(node, monkeypatch):
+    node.create(rootfs="disks:0", ostype="unmanaged")
+    monkeypatch.setattr(Container, "shutdown", shutdown := Mock())
+    monkeypatch.setattr(Container, "is_stopped", lambda _: shutdown.called)
+    monkeypatch.setattr(Container, "start", start := Mock(side_effect=[TaskInterrupted("interrupt"), None]))
+    with pytest.raises(ApiError, match="interrupted"):
+        back_up(node, mode="stop")
+    assert start.call_count == 2
 
 
 def test_killed_restore_over_a_container_leaves_no_volume(node, monkeypatch):

@@ -8,6 +8,7 @@ import os
 import random
 import signal
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,6 +22,7 @@ from quorate.guests.qemu.disk_view.running import RunningView
 from quorate.guests.qemu.qmp.monitor import ask
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.events import EventServer
+from quorate.tasks import TaskInterrupted
 from tests.real.backup.support_backup import Session, back_up, kill_self, run_until_killed, unpack
 from tests.real.backup.support_view import DISKS, add_disks, children, stored, view_remains
 from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
@@ -155,6 +157,17 @@ def test_guest_runs_again_after_a_worker_was_killed_at_the_cut(vm, monkeypatch, 
     VmSource(vm.host, VMID).recover(Session(None))
     wait_for_guardian(vm)
     assert (vm.state, view_remains(vm)) == ("running", [])
+
+
+@pytest.mark.parametrize("error", [control.ShutdownPendingError, TaskInterrupted])
+def test_vm_that_outlasts_its_stop_mode_backup_is_started_again(vm, monkeypatch, error):
+    vm.enter("running")
+    monkeypatch.setattr(control, "_power_down", Mock(side_effect=error("gave up")))
+    with pytest.raises(error):
+        back_up(vm, mode="stop", stop_timeout=5)
+    assert vm.state == "running"
+    vm.kill()
+    assert control.clean_up(vm.host, VMID)
 
 
 @pytest.mark.long

@@ -151,6 +151,14 @@ def test_forced_restore_keeps_each_disk_on_its_storage_and_an_excluded_one_attac
     assert Storages(node.host).snapshots(excluded.partition(",")[0]) == []
 
 
+def test_forced_restore_keeps_an_excluded_disk_under_the_key_of_an_archived_one(node):
+    node.api("POST", "/nodes/n1/qemu", vmid="100", scsi0="disks:0.001,backup=0", virtio1="disks:0.001")
+    excluded = node.values()["scsi0"].partition(",")[0]
+    node.restore(archive_of(), force="1")
+    assert [value for key, value in node.values().items() if "unused" in key] == [excluded]
+    assert (node.contents(), Storages(node.host).info(excluded).size > 0) == (CONTENTS, True)
+
+
 def test_restore_withdraws_the_replicas_of_the_former_disks_unless_it_fails(node):
     node.create_old_vm()
     (node.root / "replication.cfg").write_text("local: 100-0\n\ttarget n2\n")

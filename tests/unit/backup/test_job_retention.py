@@ -1,13 +1,12 @@
 """No run prunes a backup that one of the guest's jobs keeps."""
 
-import random
 from datetime import datetime, timedelta
 
 import pytest
 
 from quorate.backup.archives.retention import JobRetention, Retention
+from quorate.config.backup.job_record import JobRecord
 from quorate.schema import ApiError
-from quorate.schema.calendar import parse_schedule
 from tests.unit.backup.backup_world import api as api, world as world
 
 PRUNE = "/nodes/n1/storage/nas/prunebackups"
@@ -50,6 +49,8 @@ def test_manual_backup_prunes_nothing_that_a_job_keeps(world, job, is_kept):
 def test_backup_expires_once_no_rule_keeps_it(world):
     old = configure(world, "vmid 101;storage nas;prune-backups keep-last=2")
     world.back_up(vmid=101)
+    assert [path.exists() for path in old] == [False, True, True]  # they may be the job's own
+    world.back_up(vmid=101, job_id="a")
     assert [path.exists() for path in old] == [False, False, True]
 
 
@@ -86,19 +87,49 @@ def test_cluster_config_that_a_job_keeps_survives_a_manual_run(world, monkeypatc
     assert len([*world.dump.glob("cluster-config/n1/*.sha256")]) >= 2
 
 
-@pytest.mark.parametrize(("monthly_at", "rivals"), [("04:00", 0), ("02:00", 1)])
-def test_daily_job_does_not_displace_a_monthly_jobs_backups(monthly_at, rivals):
-    """At the same time, either job may be first. That matters if the two exclude different paths."""
+def run(world, **options):
+    """Back up VM 101, and return the new archive."""
+    before = {*world.dump.glob("*.tar")}
+    world.back_up(vmid=101, **options)
+    (new,) = {*world.dump.glob("*.tar")} - before
+    return new
+
+
+@pytest.mark.parametrize("rules", ["", ";prune-backups keep-last=2"])
+@pytest.mark.parametrize("name", ["a", "recreated"])
+def test_jobs_backups_outlive_a_change_of_its_schedule(world, rules, name):
+    jobs, job = world.mount / "jobs.cfg", f"vmid 101;storage nas{rules}\n".replace(";", "\n\t")
+    jobs.write_text(f"vzdump: a\n\tschedule *:*:*\n\t{job}")
+    own = [run(world, job_id="a") for _ in range(2)]
+    jobs.write_text(f"vzdump: {name}\n\tschedule 2199-1-1\n\t{job}")
+    manual = [run(world, prune_backups="keep-last=1") for _ in range(3)]
+    assert [path.exists() for path in (*own, manual[0])] == [True, True, False]
+
+
+def test_job_without_rules_keeps_the_backups_whose_job_is_unknown(world):
+    old = configure(world, "vmid 101;storage alias")
+    world.api("PUT", "/cluster/backup/a", schedule="2199-1-1")
+    world.back_up(vmid=101)
+    assert all(path.exists() for path in old)
+
+
+def test_cron_jobs_backups_are_told_from_another_cron_jobs(world):
+    (world.mount / "vzdump.cron").write_text(
+        "0 2 1 * * root vzdump 101 --storage nas --quiet 1 --prune-backups keep-last=2\n"
+        "0 2 * * * root vzdump 101 --storage nas --quiet 1 --prune-backups keep-last=1\n"
+    )
+    made = [run(world, quiet=1, prune_backups=f"keep-last={count}") for count in (2, 1, 1, 1)]
+    assert [path.exists() for path in made] == [True, False, True, True]
+
+
+def test_daily_job_does_not_displace_a_monthly_jobs_backups():
     rules = {"daily": Retention((("last", 7),)), "monthly": Retention((("last", 3),))}
-    schedules = {"daily": "02:00", "monthly": f"*-*-1 {monthly_at}"}
-    jobs = tuple(JobRetention(name, rules[name], parse_schedule(schedules[name]), rivals) for name in rules)
-    times, order = {}, random.Random(1)
+    times, record = {}, JobRecord()
     for day in (datetime(2021, 1, 1) + timedelta(days) for days in range(200)):  # noqa: DTZ001
-        due = ["daily", "monthly"] if day.day == 1 else ["daily"]
-        for turn, name in enumerate(order.sample(due, len(due)) if rivals else due):
-            hour = int(schedules[name][-5:-3])
-            times[f"{name} {day:%m-%d}"] = day + timedelta(hours=hour, minutes=10 * turn)
+        for turn, name in enumerate(["daily", "monthly"] if day.day == 1 else ["daily"]):
+            times[backup := f"{name} {day:%m-%d}"] = day + timedelta(minutes=turn)
+            record = record.with_backup(name, backup)
+            jobs = tuple(JobRetention(job, rules[job], record, frozenset(rules) - {job}) for job in rules)
             times = {each: times[each] for each in Retention(rules[name].rules, jobs).kept(times)}
     expected = {"monthly 05-01", "monthly 06-01", "monthly 07-01", *(f"daily 07-{n}" for n in range(13, 20))}
-    assert expected <= times.keys()
-    assert len(times) <= len(expected) + 3 * rivals
+    assert times.keys() == expected

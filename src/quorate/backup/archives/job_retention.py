@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from dataclasses import replace
 
 from quorate.backup.archives.retention import JobRetention, Retention
@@ -11,11 +10,20 @@ from quorate.backup.jobs import hidden_job_problems, read_jobs
 from quorate.backup.options import Options
 from quorate.backup.overview import pool_by_vmid
 from quorate.backup.target import retention_warnings
+from quorate.cfs.guest_records.backup_jobs import read_record
+from quorate.config.backup.job_record import BY_HAND, config_subject
 from quorate.config.backup.jobs import Job
 from quorate.node.host import Host
-from quorate.schema.calendar import CalendarError, parse_schedule
 from quorate.storage.storages import Storages
 from quorate.storage.volumes import KINDS, place_of
+
+
+def job_of_run(host: Host, options: Options) -> str | None:
+    """Return a run's job, `BY_HAND`, or None if that is unknown. Runs from cron have only their options."""
+    if options.job:
+        return options.job
+    in_cron = [job for job in read_jobs(host.cfs).values() if job.is_in_cron and job.enabled]
+    return next((job.id for job in in_cron if job.options == options.given), None) if in_cron else BY_HAND
 
 
 class TargetJobs:
@@ -41,29 +49,27 @@ class TargetJobs:
             (job, options)
             for job, options in self._jobs
             if replace(job.selection, node=None).covers(vmid, "", self._pools.get(vmid))
+            and not options["protected"]
         ]
-        paths = [{*(options["exclude-path"] or ())} for _, options in jobs]
-        claims = [
-            self._claim(job, options, rivals=sum(other != own for other in paths))
-            for (job, options), own in zip(jobs, paths, strict=True)
-            if not options["protected"]
-        ]
-        return Retention() if self.problems else replace(retention, jobs=tuple(claims))
+        return self._extend(retention, jobs, vmid)
 
     def for_cluster_config(self, retention: Retention) -> Retention:
         """Extend ``retention`` by the jobs that save the cluster's configuration."""
-        claims = [self._claim(job, options) for job, options in self._jobs if options["cluster-config"]]
+        jobs = [(job, options) for job, options in self._jobs if options["cluster-config"]]
+        return self._extend(retention, jobs, config_subject(self._host.node))
+
+    def _extend(self, retention: Retention, jobs: list[tuple[Job, Options]], subject: int | str) -> Retention:
+        record, names = read_record(self._host.cfs, subject), frozenset(job.id for job, _ in jobs)
+        claims = (JobRetention(job.id, self._rules(each), record, names - {job.id}) for job, each in jobs)
         return Retention() if self.problems else replace(retention, jobs=tuple(claims))
 
-    def _claim(self, job: Job, options: Options, rivals: int = 0) -> JobRetention:
+    def _rules(self, options: Options) -> Retention | None:
         storage = self._storages.get(options["storage"] or "")
-        retention, schedule = options.retention(storage.options if storage else {}), None
-        with suppress(CalendarError):
-            schedule = parse_schedule(job.values.get("schedule", ""))
+        retention = options.retention(storage.options if storage else {})
         has_own_rules = Retention.from_options(options.given) is not None
         if storage and not has_own_rules and retention_warnings(self._host, options["storage"]):
-            return JobRetention(job.id, Retention())
-        return JobRetention(job.id, retention if has_own_rules or retention.rules else None, schedule, rivals)
+            return Retention()
+        return retention if has_own_rules or retention.rules else None
 
     def _place(self, target: str) -> str:
         """Several storages and a ``dumpdir`` can name one directory."""

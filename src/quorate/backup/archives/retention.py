@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime
-from itertools import pairwise
 from typing import Any, Final, Literal
 
 from quorate.base.dataclass import dataclass
+from quorate.config.backup.job_record import BY_HAND, JobRecord
 from quorate.config.backup.options import PERIODS
-from quorate.schema.calendar import Schedule
 from quorate.storage.archive_names import ArchiveName
 
 Mark = Literal["keep", "remove", "protected", "renamed"]
-
-MAX_DELAY: Final = 86400
-"""Seconds after a job's scheduled time in which the oldest backup still counts as that job's."""
 
 _PERIOD_OF: Final[Mapping[str, Callable[[datetime], object]]] = {
     "last": lambda time: time,
@@ -98,31 +94,22 @@ class Retention:
 
 @dataclass(frozen=True, slots=True)
 class JobRetention:
-    """What a job keeps. A backup does not name its job, so the job's schedule identifies its backups."""
+    """What a job keeps."""
 
     job: str
     retention: Retention | None
     """None: the job has no rules, so it keeps its own backups and has no claim to others."""
-    schedule: Schedule | None = None
-    rivals: int = 0
-    """The number of jobs that save other files. If they are due at the same time, they may run first."""
+    record: JobRecord
+    others: frozenset[str] = frozenset()
+    """The other jobs that keep these backups."""
 
     def kept(self, times: Mapping[str, datetime]) -> set[str]:
-        """Apply the rules to the job's own backups, and to all: it may have been started by hand."""
-        names = sorted(times, key=lambda name: (times[name], name))
-        own = {name: times[name] for name in self._scheduled(names, times)}
-        kept = (self.retention or Retention()).kept(own)
-        for index in [index for index, name in enumerate(names) if name in kept]:
-            kept.update(names[index + 1 : index + 1 + self.rivals])
-        return kept if self.retention is None else kept | self.retention.kept(times)
+        """Apply the rules to the job's own backups, and to all: it may have been started by hand.
 
-    def _scheduled(self, names: list[str], times: Mapping[str, datetime]) -> list[str]:
-        """Return the first backup after each scheduled time. ``names``: oldest first."""
-        if self.schedule is None or not names:
-            return []
-        starts = [times[name].timestamp() for name in names]
-        return [
-            name
-            for name, (previous, start) in zip(names, pairwise([starts[0] - MAX_DELAY, *starts]), strict=True)
-            if (due := self.schedule.next_after(previous)) is not None and due <= start
-        ]
+        The backups of an unknown or a former job may be its own too, since clients replace jobs.
+        """
+        groups, rules = self.record.by_job(times), self.retention or Retention()
+        own = groups.get(self.job, set())
+        candidates = (own | names for job, names in groups.items() if job not in (BY_HAND, *self.others))
+        kept = set[str]().union(*(rules.kept({name: times[name] for name in each}) for each in candidates))
+        return kept if self.retention is None else kept | self.retention.kept(times)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import field, replace
 from decimal import Decimal
+from pathlib import Path
 from typing import Final, Protocol
 
 from quorate.backup.interface import SavedContainer as SavedContainer
@@ -20,6 +22,7 @@ from quorate.backup.restoring import (
 from quorate.backup.source import BackupError
 from quorate.backup.stores import AnyBackup, as_backup
 from quorate.base.dataclass import dataclass
+from quorate.cfs.guest_records.backup_status import read_status
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
@@ -41,6 +44,7 @@ from quorate.guests.lxc.config.compared_config import (
 )
 from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.lxc.disks import volumes
+from quorate.guests.lxc.disks.mounts import opened_below
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 
@@ -116,13 +120,14 @@ def restore_container(
             if request.isolate or request.keep_firewall
             else _allowed_rules(host, backup.firewall, authority)
         )
-        freed = set() if request.ignore_errors else _replaced_volumes(old, saved, kept_mounts)
+        freed = set() if request.ignore_errors else _replaced_volumes(config, old, saved, kept_mounts)
         with (
             ExitStack() as until_written,
             create.building(host, vmid, file, overwrite=request.overwrite, freed=freed) as draft,
         ):
             host.out.line(f"restoring '{backup.name}' now..")
             backup.unpack(draft.destination, bwlimit, ignore_errors=request.ignore_errors)
+            freed -= _without_files(draft.destination.root, old, points)
             draft.set_up_restored()
             _reattach(file.current, kept_mounts)
             forget_replicas(host, vmid)
@@ -261,10 +266,35 @@ def _allowed_rules(host: Host, rules: bytes, authority: Authority) -> bytes | No
 
 
 def _replaced_volumes(
-    old: KeyValues, saved: Collection[MountPoint], kept: Collection[MountPoint]
+    config: ConfigStore, old: KeyValues, saved: Collection[MountPoint], kept: Collection[MountPoint]
 ) -> set[str]:
+    """A volume that backups exclude, by its flag or by a run's paths, may be the only copy of its data."""
+    last_saved = read_status(config.host.cfs, config.vmid).disks
+    excluded = [
+        point
+        for point in _present_volumes(old)
+        if not point.backup or (point.key != ROOTFS and last_saved and point.key not in last_saved)
+    ]
     replaced = {present.volume for point in saved if (present := _counterpart(point, old))}
-    return replaced - {point.volume for point in kept}
+    return replaced - {point.volume for point in (*kept, *excluded)}
+
+
+def _without_files(root: Path, old: KeyValues, points: Collection[MountPoint]) -> set[str]:
+    """Return the old volumes whose replacements are empty after the unpacking.
+
+    A backup of version 0.5 or of Proxmox VE lists a volume as saved even if an excluded path covers it.
+    """
+    volids = set()
+    with ExitStack() as stack:
+        stack.callback(os.close, top := os.open(root, os.O_RDONLY | os.O_DIRECTORY))
+        for point in points:
+            if point.key != ROOTFS and point.new is not None and (present := _counterpart(point, old)):
+                inner = (Path(each.path) for each in points if each.path.startswith(f"{point.path}/"))
+                created = {"lost+found", *(path.relative_to(point.path).parts[0] for path in inner)}
+                with opened_below(top, point) as directory, os.scandir(directory) as entries:
+                    if all(entry.name in created for entry in entries):
+                        volids.add(present.volume)
+    return volids
 
 
 def _free_replaced(config: ConfigStore, volids: set[str], snapshots: Collection[str]) -> None:

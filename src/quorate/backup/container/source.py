@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+from quorate.backup.container import exclusions
 from quorate.backup.container.archive import write_head
 from quorate.backup.container.stale_copies import tracked_copy
 from quorate.backup.container.tools import Tree, copy_tree, write_tar
@@ -31,10 +33,12 @@ from quorate.guests.lxc.config.options import (
 from quorate.guests.lxc.disks import mounts, snapshots
 from quorate.guests.lxc.disks.volumes import failing
 from quorate.guests.lxc.run.freezing import frozen
+from quorate.guests.migration import late_stop
 from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.storages import Storages
+from quorate.tasks import TaskInterrupted
 
 SNAPSHOT: Final = snapshots.RESERVED
 RESTART_MARK: Final = "/run/vzdump/lxc-{}.restart"
@@ -43,7 +47,9 @@ FROZEN_STALL_TIMEOUT: Final = 30.0
 """Seconds without progress in the last pass of rsync, during which the container is frozen."""
 
 
-def choose_volumes(config: Mapping[str, str], *, is_stored: bool = False) -> list[VolumeChoice]:
+def choose_volumes(
+    config: Mapping[str, str], *, is_stored: bool = False, exclude_paths: Sequence[str] = ()
+) -> list[VolumeChoice]:
     """See `sources.choose_volumes`."""
     choices = []
     for key in filter(config.__contains__, MOUNT_POINTS):
@@ -54,6 +60,8 @@ def choose_volumes(config: Mapping[str, str], *, is_stored: bool = False) -> lis
             continue
         excluded = "disabled" if point.type is MountType.VOLUME else "not a volume"
         included = point.is_in_backup if is_stored else point.backup
+        if included and key != ROOTFS and exclusions.covers(exclude_paths, point.path):
+            included, excluded = False, "exclude-path"
         reason = "rootfs" if key == ROOTFS else "enabled" if included else excluded
         choices.append(VolumeChoice(key, point.volume, included, reason))
     return choices
@@ -71,13 +79,15 @@ class ContainerSource:
         self._mark = host.settings.at(RESTART_MARK.format(vmid))
         self._mode: Mode = "stop"
         self._is_running = False
+        self._options = SourceOptions()
 
     def prepare(self, options: SourceOptions, log: Log) -> Mode:
-        values = self._config.read().current.values
+        values, self._options = self._config.read().current.values, options
         self._is_running = not self._guest.is_stopped()
         log.info(f"status = {'running' if self._is_running else 'stopped'}")
         log.info(f"CT Name: {hostname(self._vmid, values)}")
-        for point, choice in zip(_points(values), choose_volumes(values), strict=True):
+        choices = choose_volumes(values, exclude_paths=options.exclude_paths)
+        for point, choice in zip(_points(values), choices, strict=True):
             if choice.included:
                 log.info(f"including mount point {point.key} ('{point.path}') in backup")
             else:
@@ -149,7 +159,7 @@ class ContainerSource:
                 log.info("resuming guest")
             log.info(f"guest is online again after {clock.monotonic() - started:.0f} seconds")
         session.hook("post-restart")
-        self._write(session, section, Tree(copy, tree.ids, (), tree.volume_roots))
+        self._write(session, section, replace(tree, root=copy, other_devices=()))
 
     @contextmanager
     def _stopped(self, session: Session) -> Iterator[None]:
@@ -173,6 +183,12 @@ class ContainerSource:
             if self._guest.is_stopped():
                 log.info("restarting vm")
                 self._guest.start(StartOptions(skiplock=True))
+            else:  # a shutdown cannot be withdrawn
+                log.info(f"if CT {self._vmid} still shuts down, it is started again")
+                late_stop.watch(self._host, self._vmid)
+        except TaskInterrupted:  # an interrupted start kills the container
+            self._restart(log)
+            raise
         except GuestError as err:
             self._mark.unlink()  # a later backup must not start it by surprise
             raise BackupError(f"unable to restart CT {self._vmid}: {err}") from err
@@ -180,20 +196,24 @@ class ContainerSource:
 
     @contextmanager
     def _mounted(self, section: KeyValues, snapshot: str | None = None) -> Iterator[Tree]:
-        included = [point for point in _points(section.values) if point.backup]
-        keys = [point.key for point in (*included, *_carriers(section.values))]
+        included, excluded = self._included(section.values), [*self._options.exclude_paths]
+        if self._options.standard_excludes:
+            excluded += exclusions.standard_patterns([point.path for point in included])
+        keys = [point.key for point in (*included, *self._carriers(section.values))]
         with mounts.mounted(
             self._host, self._vmid, section, snapshot=snapshot, read_only=True, keys=keys
         ) as root:
-            yield Tree.scan(root, id_map(section), included)
+            yield Tree.scan(root, id_map(section), included, excluded)
 
     def _write(self, session: Session, section: KeyValues, tree: Tree) -> None:
         stored = GuestFile(section.to_text()).current
         for key in ("lock", "parent"):
             stored.values.pop(key, None)
+        included = self._included(stored.values)
         for point in _points(stored.values):
-            if point.backup and not point.is_in_backup:
-                stored.values[point.key] = point.with_options(backup="1").to_text()
+            if (is_saved := point in included) != point.is_in_backup:
+                # Without the flag, a restored volume is still part of later backups
+                stored.values[point.key] = point.with_options(backup="1" if is_saved else None).to_text()
         firewall = b""
         with suppress(FileNotFoundError):
             firewall = self._host.cfs.read(f"firewall/{self._vmid}.fw")
@@ -206,10 +226,9 @@ class ContainerSource:
             write_tar(tree, sink, session.options, session.log)
 
     def _snapshot_blocker(self, values: Mapping[str, str]) -> str | None:
-        if carriers := _carriers(values):
+        if carriers := self._carriers(values):
             return f"a volume is mounted inside {carriers[0].key}, which is not backed up"
-        included = [point for point in _points(values) if point.backup]
-        if len(self._snapshot_volumes(values)) < len(included):
+        if len(self._snapshot_volumes(values)) < len(self._included(values)):
             return "some volumes do not support snapshots"
         return None
 
@@ -218,20 +237,22 @@ class ContainerSource:
         storages = Storages(self._host)
         return {
             point.key: point.volid
-            for point in _points(values)
-            if point.backup and point.volid is not None and Feature.SNAPSHOT in storages.features(point.volid)
+            for point in self._included(values)
+            if point.volid is not None and Feature.SNAPSHOT in storages.features(point.volid)
         }
+
+    def _included(self, values: Mapping[str, str]) -> list[MountPoint]:
+        choices = choose_volumes(values, exclude_paths=self._options.exclude_paths)
+        keys = {choice.key for choice in choices if choice.included}
+        return [point for point in _points(values) if point.key in keys]
+
+    def _carriers(self, values: Mapping[str, str]) -> list[MountPoint]:
+        """Return the excluded mount points that hold the directory of an included one."""
+        included = self._included(values)
+        parents = {parent for point in included for parent in Path(point.path).parents}
+        return [each for each in _points(values) if each not in included and Path(each.path) in parents]
 
 
 def _points(values: Mapping[str, str]) -> list[MountPoint]:
     with failing():
         return list(mount_points(values))
-
-
-def _carriers(values: Mapping[str, str]) -> list[MountPoint]:
-    """Return the excluded mount points that hold the directory of an included one."""
-    points = _points(values)
-    paths = [Path(point.path) for point in points if point.backup]
-    return [
-        each for each in points if not each.backup and any(Path(each.path) in path.parents for path in paths)
-    ]

@@ -46,9 +46,11 @@ class Tree:
     other_devices: Sequence[str]
     """Included mount points that ``--one-file-system`` would not enter."""
     volume_roots: Sequence[str]
+    excluded: Sequence[str]
+    """The patterns of the files to leave out."""
 
     @classmethod
-    def scan(cls, root: Path, ids: IdMap, included: Sequence[MountPoint]) -> Tree:
+    def scan(cls, root: Path, ids: IdMap, included: Sequence[MountPoint], excluded: Sequence[str]) -> Tree:
         other_devices = []
         top = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -58,7 +60,7 @@ class Tree:
                         other_devices.append(point.path)
         finally:
             os.close(top)
-        return cls(root, ids, other_devices, [point.path.rstrip("/") for point in included])
+        return cls(root, ids, other_devices, [point.path.rstrip("/") for point in included], excluded)
 
 
 def write_tar(tree: Tree, sink: Sink, options: SourceOptions, log: Log) -> None:
@@ -75,7 +77,7 @@ def write_tar(tree: Tree, sink: Sink, options: SourceOptions, log: Log) -> None:
         ),
         *(f"--exclude={path}" for path in literal),
         "--wildcards",
-        *_tar_excludes(options.exclude_paths),
+        *_tar_excludes(tree.excluded),
         *(f".{path}" for path in ("/", *tree.other_devices)),
     ]
     total, reported = 0, time.monotonic()
@@ -115,7 +117,7 @@ def copy_tree(
             raise BackupError(
                 f"unable to create '{copy}' for the container: {err.strerror}; {advice}"
             ) from err
-    excluded = (*(f"{root}/lost+found" for root in tree.volume_roots), *map(_trimmed, options.exclude_paths))
+    excluded = (*(f"{root}/lost+found" for root in tree.volume_roots), *map(_trimmed, tree.excluded))
     argv = [
         *(*(() if is_final else options.ionice), "rsync", "--archive", "--hard-links", "--acls", "--xattrs"),
         *("--numeric-ids", "--sparse", "--one-file-system", "--delete", "--relative", "--whole-file"),

@@ -38,6 +38,7 @@ def save_config(context: RunContext, store: RepositoryStore, now: int) -> tuple[
     finally:
         dump.unlink()
     repository.publish(replace(draft, snapshot=summary.snapshot, size=summary.size))
+    context.record_job(name)
     if context.options["remove"] and context.retention.rules:
         own = _histories(repository)[draft.cluster, draft.guest]
         times = {each.name: datetime.fromtimestamp(each.time).astimezone() for each in own}

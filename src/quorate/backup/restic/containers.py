@@ -46,7 +46,7 @@ _SKIPPED_FILE: Final = re.compile(
 
 def save_tree(upload: Upload, config: bytes, firewall: bytes, tree: Tree) -> Summary:
     excluded = [_literal(f"{root}/lost+found") for root in tree.volume_roots]
-    for pattern in (each.rstrip("/") or "/?*" for each in upload.options.exclude_paths):
+    for pattern in (each.rstrip("/") or "/?*" for each in tree.excluded):
         excluded.append(
             ROOTFS + (pattern if pattern.startswith("/") else f"/**/{pattern}").replace("[!", "[^")
         )

@@ -42,6 +42,7 @@ def save_config(context: RunContext, store: ServerStore, now: int) -> tuple[str,
     upload.run({layout.CONFIG_DUMP: Content(dump)}, lambda: None)
     own = [upload.confirm({layout.CONFIG_DUMP: len(dump)})]
     own += [each for each in group if layout.parse_stamp(each.files) == stamp and each.size is not None]
+    context.record_job(str(upload.id))
     if context.options["remove"] and not unresolved_failure(group):
         counted = {str(each.id): each.id for each in own if not (each.protected or each.has_failed)}
         kept = context.config_retention().kept(

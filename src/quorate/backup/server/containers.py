@@ -65,7 +65,7 @@ def save_tree(upload: Upload, config: bytes, firewall: bytes, tree: Tree, option
     for path in run_pass(tree.root, tree.ids, _own_exclude_lists):
         upload.log.info(f"the files that match the container's '{printable(path, 300)}' are not saved")
     # In the client's patterns, '!' includes a file again
-    patterns = (re.sub("^!", r"\\!", each.rstrip("/") or "/?*") for each in upload.options.exclude_paths)
+    patterns = (re.sub("^!", r"\\!", each.rstrip("/") or "/?*") for each in tree.excluded)
     jail = Jailed(
         archive=f"{layout.FILES}:{ROOTFS}",
         options=[

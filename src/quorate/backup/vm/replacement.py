@@ -11,7 +11,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from quorate.backup.errors import BackupError
 from quorate.backup.restoring import replacing_firewall
+from quorate.backup.vm.config import choose_volumes
 from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
@@ -94,11 +96,16 @@ class Replacement:
             write_config(host, self._vmid, file)
 
     def replaced(self, values: Mapping[str, str]) -> set[str]:
-        """Return the `image_id` of the old disks that ``values`` replace, saved RAM and cloud-init data."""
+        """Return the `image_id` of the old disks that ``values`` replace, saved RAM and cloud-init data.
+
+        A disk that backups exclude is never among them, since it may be the only copy of its data.
+        """
         if self._old is None:
             return set()
         restored = {key for key, _ in volumes(values) if key not in UNUSED and not _is_medium(values[key])}
-        doomed = {image_id(volid) for key, volid in volumes(self._old.current.values) if key in restored}
+        old = self._old.current.values
+        doomed = {image_id(volid) for key, volid in volumes(old) if key in restored}
+        doomed -= {image_id(volid) for key, volid in volumes(old) if _is_excluded(key, old)}
         for section in _sections(self._old):
             doomed |= {
                 image_id(v) for key, v in volumes(section) if key == "vmstate" or Drive(v).is_cloud_init
@@ -114,7 +121,7 @@ class Replacement:
         deactivate_volumes(self._host, self._vmid, {})
         for key in (key for key in UNUSED if key in values):
             if image_id(values[key]) not in doomed:
-                self._host.out.line(f"'{values[key]}' is not in the archive: keeping it as {key}")
+                self._host.out.line(f"'{values[key]}' is not replaced by the archive: keeping it as {key}")
             elif self._free(values[key]):
                 del values[key]
                 write_config(self._host, self._vmid, file)
@@ -156,6 +163,14 @@ def _sections(file: GuestFile) -> list[Mapping[str, str]]:
 def _all_volumes(file: GuestFile) -> dict[str, str]:
     """Return the volumes of all sections, by `image_id`."""
     return {image_id(volid): volid for section in _sections(file) for _, volid in volumes(section)}
+
+
+def _is_excluded(key: str, values: Mapping[str, str]) -> bool:
+    try:
+        choices = choose_volumes({name: values[name] for name in (key, "bios") if name in values})
+    except BackupError:  # a restore must also replace a damaged config
+        return True
+    return any(not choice.included for choice in choices)
 
 
 def _is_medium(value: str) -> bool:

@@ -13,11 +13,11 @@ from typing import Final
 
 from quorate.backup.source import BackupError, Log
 from quorate.base.records import Record
-from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.agent.guest_agent import freezes_file_systems
-from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, state_of
-from quorate.guests.qemu.run import control
-from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, MonitorError, state_of
+from quorate.guests.qemu.run import control, late_restart
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.state.snapshots import FREEZE_SECONDS, frozen, thaw
 from quorate.node.host import Host, Output
 
@@ -82,12 +82,7 @@ class RunState:
         """Shut the guest down, and keep it from booting in its new QEMU until the block ends."""
         self._log.info("stopping virtual guest")
         with self._undoing(Step.RESTART, timeout):
-            try:
-                control.shut_down(self._host, self._vmid, seconds=timeout, skiplock=True)
-            except GuestError:
-                if running_pid(self._host.settings, self._vmid) is not None:
-                    self._record(Step.RESTART, 0)  # there is no shutdown to wait for any longer
-                raise
+            control.shut_down(self._host, self._vmid, seconds=timeout, skiplock=True)
             control.start(self._host, self._vmid, skiplock=True, paused=True)
             yield
 
@@ -101,12 +96,12 @@ class RunState:
             )
             if record is not None:
                 step, pid, deadline = record
-                if (remaining := deadline - self._host.clock.monotonic()) > -GRACE:
-                    self._undo(step, pid, max(remaining, 0))
+                if self._host.clock.monotonic() < deadline + GRACE:
+                    self._undo(step, pid)
         finally:
             path.unlink(missing_ok=True)
 
-    def _undo(self, step: Step, old_pid: int, timeout: float) -> None:
+    def _undo(self, step: Step, old_pid: int) -> None:
         host, vmid = self._host, self._vmid
         is_same = running_pid(host.settings, vmid) == old_pid
         if step is Step.FREEZE:
@@ -116,15 +111,28 @@ class RunState:
             if is_same and state_of(host.settings, vmid) == "paused":
                 control.resume(host, vmid, skiplock=True)
         else:
-            if is_same and not wait_for_end(old_pid, timeout):
-                if state_of(host.settings, vmid) != "shutdown":
-                    self._log.warning(f"if VM {vmid} still shuts down, it stays off: start it then")
-                    return
-                control.stop(host, vmid, skiplock=True)
+            if is_same and self._leave_to_late_restart(old_pid):
+                self._log.info(f"if VM {vmid} still shuts down, it is started again")
+                return
             if running_pid(host.settings, vmid) is None:
                 control.start(host, vmid, skiplock=True)
             elif state_of(host.settings, vmid) == "prelaunch":
                 control.resume(host, vmid, skiplock=True)
+
+    def _leave_to_late_restart(self, pid: int) -> bool:
+        """A shutdown cannot be withdrawn, nor awaited after an abort. Return False if it has ended."""
+        host, vmid = self._host, self._vmid
+        with config_lock(host, vmid):  # the cleanup after QEMU's exit reads the request with this lock
+            if running_pid(host.settings, vmid) != pid:
+                return False
+            late_restart.request(host, vmid)
+        try:
+            if state_of(host.settings, vmid) != "shutdown":
+                return True
+        except MonitorError:  # QEMU is busy or exiting
+            return True
+        control.stop(host, vmid, skiplock=True)
+        return False
 
     @contextmanager
     def _undoing(self, step: Step, timeout: float) -> Iterator[None]:

@@ -86,6 +86,7 @@ RESTORING: Final = Row("nodes/{node}/restoring/{vmid}")
 RECORDS: Final = (
     Row("backup-owners/{vmid}.json", Fate.KEEP),
     Row("backup-postponed/{vmid}.*"),
+    Row("backup-status/{vmid}.jobs"),
     Row("backup-status/{vmid}.restore-test", node_key="node"),
     Row("backup-status/{vmid}.json", node_key="node"),
     Row("cloud-init/{vmid}.json"),

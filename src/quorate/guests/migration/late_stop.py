@@ -1,4 +1,4 @@
-"""Starts a container again whose shutdown ends only after its migration or reboot has given up.
+"""Starts a container again whose shutdown ends only after its migration, reboot or backup has given up.
 
 A shutdown cannot be withdrawn, and the task has to fail, so a transient unit watches.
 """

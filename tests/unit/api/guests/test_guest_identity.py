@@ -47,6 +47,7 @@ def write_records(host, vmid=400):
     cfs.make_directory("protection")
     cfs.write(f"protection/{vmid}.json", b'{"version": 1, "max_loss": 60}')
     touch(cfs.root / f"nodes/n2/released-volumes/{vmid}")
+    touch(cfs.root / f"backup-status/{vmid}.jobs")
     touch(cfs.root / f"confinement/{vmid}")
     touch(cfs.root / f"cloud-init/{vmid}.json")
     touch(cfs.root / f"detached-disks/{vmid}.json")

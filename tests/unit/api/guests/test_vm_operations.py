@@ -7,11 +7,13 @@ import os
 import re
 import struct
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.core import references
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import config_lock
 from quorate.guests.qemu.run import control, late_restart
@@ -331,6 +333,20 @@ def test_slow_guest_is_started_again_after_its_reboot_has_failed(api, monkeypatc
         with pytest.raises(control.ShutdownPendingError):
             control.shut_down(host, 100)
     assert [control.clean_up(host, 100), control.clean_up(host, 100)] == [sequel == "none", False]
+
+
+def test_late_restart_waits_until_the_failed_backup_has_unlocked_the_vm(api):
+    create(api, lock="backup")
+    slept = []
+
+    def unlock(seconds):
+        slept.append(seconds)
+        ConfigStore(host, 100, "qemu").remove_lock("backup")
+
+    host = Host(settings=api.settings, node="n1", clock=Mock(now=int, monotonic=slept.__len__, sleep=unlock))
+    late_restart.request(host, 100)
+    assert control.clean_up(host, 100)
+    assert "lock" not in text_of(api)
 
 
 def test_a_vm_with_uefi_has_a_disk_for_its_settings(api: Api, tmp_path: Path) -> None:

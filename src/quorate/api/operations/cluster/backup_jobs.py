@@ -174,7 +174,8 @@ def _included_volumes(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
     from quorate.backup.overview import pool_by_vmid
     from quorate.backup.sources import choose_volumes
 
-    selection, caller = _job(ctx, id).selection, Caller.of(ctx).for_listing()
+    job, caller = _job(ctx, id), Caller.of(ctx).for_listing()
+    selection, excluded = job.selection, job.values.get("exclude-path", ())
     state, pools = cluster_state_of(ctx.settings).state(), pool_by_vmid(ctx.settings)
     children: list[dict[str, object]] = []
     for vmid in sorted({*state.guests, *selection.vmids}):
@@ -188,7 +189,7 @@ def _included_volumes(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
             volumes = [
                 {"id": f"{vmid}:{each.key}", "name": each.volume, "leaf": True}
                 | {"included": each.included, "reason": each.reason}
-                for each in choose_volumes(guest.kind, config)
+                for each in choose_volumes(guest.kind, config, exclude_paths=excluded)
             ]
             row = {"id": vmid, "name": state.guest_name(vmid), "type": guest.kind}
             children.append({**row, "leaf": not volumes, "children": volumes})

@@ -1,4 +1,4 @@
-"""Remembers to start a VM again whose shutdown ends only after its reboot or migration has given up."""
+"""Remembers to start a VM again that shuts down only after its reboot, migration or backup has given up."""
 
 from __future__ import annotations
 

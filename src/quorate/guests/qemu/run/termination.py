@@ -9,6 +9,7 @@ import signal
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
@@ -68,7 +69,13 @@ def clean_up(host: Host, vmid: int) -> bool:
             raise GuestError(f"VM {vmid} still running")
         restarts = restarts or late_restart.is_due(host, vmid)
         after_exit(host, vmid)
+    if restarts:  # the backup that has given up may not have unlocked the VM yet
+        wait_until(lambda: not _is_locked_by_backup(host, vmid), CLEAN_UP_SECONDS, 0.1, host.clock)
     return restarts
+
+
+def _is_locked_by_backup(host: Host, vmid: int) -> bool:
+    return read_config(host, vmid).current.values.get("lock") == "backup"
 
 
 def _end_if_powered_off(host: Host, vmid: int) -> bool:
