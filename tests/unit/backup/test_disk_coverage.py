@@ -1,11 +1,13 @@
 """A backup counts only for the disks that it contains, not for later ones under the same key."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from quorate.backup.overview import read_protection
 from quorate.backup.status import record_success
+from quorate.cfs.client import Cfs, Guest
 from quorate.config.backup.status import parse_status
 from quorate.config.guest import GuestFile
 from quorate.guests.core.volumes.backup_coverage import mark_unsaved
@@ -85,3 +87,21 @@ def test_pending_disk_is_applied_and_then_moved(world, host):
     assert unsaved(world, host) == ["scsi0"]
     world.back_up(vmid=100)
     assert unsaved(world, host) == []
+
+
+@pytest.mark.parametrize(("second_job", "expected"), [("/srv", []), ("/other", ["mp0"])])
+def test_volume_that_all_jobs_exclude_by_path_is_not_unsaved(world, host, monkeypatch, second_job, expected):
+    for name in ("guests", "guests_fresh"):
+        monkeypatch.setattr(Cfs, name, lambda _: {100: Guest("n1", "lxc")})
+    (config := world.mount / "nodes/n1/lxc/100.conf").parent.mkdir(exist_ok=True)
+    config.write_text(f"rootfs: {OLD}\nmp0: {NEW},mp=/srv\n")
+    job = "vzdump: {}\n\tschedule daily\n\tvmid 100\n\tstorage nas\n\texclude-path {}\n\n"
+    (world.mount / "jobs.cfg").write_text(job.format("a", "/srv") + job.format("b", second_job))
+    record_success(host.cfs, 100, 1, "nas:backup/x", "n1", ["rootfs"])
+    (guest,) = world.api("GET", "/cluster/backup/a/included_volumes")["children"]
+    assert {each["id"]: each["reason"] for each in guest["children"]}["100:mp0"] == "exclude-path"
+    values = GuestFile(config.read_text()).current.values
+    snapshot = Mock(cfs=host.cfs, host=host, now=0, config=lambda _: values, proxmox=(), facts={}, online={})
+    snapshot.state.storages = {}
+    facts = backups.Backups(snapshot)._on_target(*read_protection(host.settings, [100]), "nas", ["a", "b"])
+    assert (facts.excluded, facts.unsaved) == (["mp0"], expected)
