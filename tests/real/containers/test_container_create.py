@@ -326,21 +326,21 @@ def test_malformed_image_index_is_refused(node) -> None:
 
 def restore(node, archive, text):
     """Restore through a pipe, over container 100."""
-    readable, writable = os.pipe()
 
     def feed():
         with suppress(BrokenPipeError), os.fdopen(writable, "wb") as pipe:
             pipe.write(archive)
 
-    feeder = threading.Thread(target=feed)
-    feeder.start()
-    try:
-        with create.building(node.host, 100, GuestFile(text), overwrite=True) as draft:
+    with create.building(node.host, 100, GuestFile(text), overwrite=True) as draft:
+        readable, writable = os.pipe()  # only now, or the watcher process would keep it open
+        feeder = threading.Thread(target=feed)
+        feeder.start()
+        try:
             draft.unpack(readable, "backup")
-            draft.set_up_restored()
-    finally:
-        os.close(readable)
-        feeder.join()
+        finally:
+            os.close(readable)
+            feeder.join()
+        draft.set_up_restored()
 
 
 def test_overwriting_keeps_the_old_container_until_success_and_its_volumes_after(node) -> None:
