@@ -27,6 +27,7 @@ def test_vm_survives_and_gives_up_root_at_its_next_migration(laboratories, tmp_p
             return sh(node, f"stat -c %u /proc/{PID}").strip() == "0"
 
         def migrate(source, target):
+            cluster.wait_started(vm, source)  # it is frozen while its node's LRM restarts
             sh(source, f"ha-manager migrate vm:100 {target.name}")
             cluster.wait_started(vm, target)
             vm.wait_for_writes([target])
