@@ -13,7 +13,8 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.listings import Member, Members
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.recovery_notes import Note, Role, write_note
-from quorate.guests.lxc.disks import file_systems, mounts, volumes
+from quorate.guests.lxc.disks import activation, file_systems, mounts, volumes
+from quorate.storage.storages import Storages
 from tests.real.containers.support_volumes import api as api, node as node, sh
 
 IMAGE = "/disks/images/100/vm-100-disk-0.raw"
@@ -43,6 +44,20 @@ def test_new_volumes_belong_to_the_containers_root_and_keep_their_files(node):
 def test_unusable_volume_is_refused(node, value, message):
     with pytest.raises(GuestError, match=message):
         node.create(rootfs=value)
+
+
+def test_interrupted_second_mount_leaves_the_first_one_known(node, monkeypatch):
+    """A freeze mounts a running container's volumes again, and its replication run can be stopped then."""
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    node.create(rootfs="disks:0.02")
+    with node.mounted():
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+            patch.setattr(Storages, "map_volume", interrupt)
+            node.inside("true")
+        assert activation.mounted_device(node.host, "disks:100/vm-100-disk-0.raw") is not None
 
 
 def test_image_of_a_vm_is_not_mounted(node):

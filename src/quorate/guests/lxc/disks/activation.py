@@ -55,7 +55,8 @@ def activating(host: Host, vmid: int, volume: ActiveVolume) -> Iterator[Path]:
         return
     with _locked(host, volume):
         record = _record(host.settings, vmid, volume)
-        _write(record, volume, None)
+        if not record.exists():  # otherwise its path shows others, and `release`, that it is mounted
+            _write(record, volume, None)
         path = storages.map_volume(volume.volid, volume.snapshot)
         _write(record, volume, path)
         yield path
