@@ -30,6 +30,8 @@ class Board:
         self._record = Record(settings.at(f"{RUNTIME}/status.json"), durable=False)
         saved = self._record.read_if_valid(lambda values: from_values(NodeStatus, values)) or NodeStatus()
         self.status = replace(saved, is_listening=False, connections={})
+        self.vmids: dict[str, int] = {}
+        """By the ID of a link: where it was last seen. Only a hint, since a child has it from its fork."""
         for run in self.status.sent.values():
             run["running"] = 0
 

@@ -135,7 +135,7 @@ class _Daemon:
     def _load(self, now: float, *, is_changed: bool) -> None:
         host, cfs, before = self._host, self._host.cfs, self._local
         sites, self._links = store.read_sites(cfs), store.read_links(cfs)[0]
-        guests = cfs.guests()
+        guests, self._board.vmids = cfs.guests(), {link.id: vmid for vmid, link in self._links.items()}
         self._local = {
             v: link for v, link in self._links.items() if v in guests and guests[v].node == host.node
         }

@@ -6,7 +6,7 @@ import json
 import select
 import socket
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_l
 from quorate.sites.link.endpoint import MAX_PAIRING
 from quorate.sites.link.sockets import OPEN_SECONDS, connect_to_node, session_socket
 from quorate.sites.service.board import Board
+from quorate.sites.service.link_index import find_links
 from quorate.sites.service.upkeep import standby_entry
 from quorate.sites.standby.creation import create_standby
 from quorate.sites.standby.run import IncomingRun, refuse_privileged
@@ -76,7 +77,7 @@ class _Session:
             with self._connection.parsing():
                 entries = exchange.parse_entries(fields)
             host.cfs.require_quorate()
-            links, is_complete = self._links()
+            links, is_complete = self._links(entries)
             known, confirmed = dict[int, Link](), dict[str, tuple[str, float]]()
             for link_id, entry in entries.items():
                 if link_id in links and entry is not None:
@@ -100,7 +101,7 @@ class _Session:
             state, report = messages.state(fields["state"]), messages.parse_report(fields["report"])
             description = accept(fields["guest"])
         host.cfs.require_quorate()
-        links, is_complete = self._links()
+        links, is_complete = self._links([link_id])
         if link_id in links:
             vmid, link = links[link_id]
             link, node = (
@@ -158,12 +159,8 @@ class _Session:
                     with suppress(ConnectionError):  # that end's last message is still to be read
                         ends[source].sendall(data)
 
-    def _links(self) -> tuple[dict[str, tuple[int, Link]], bool]:
-        """Return the site's guests by their links, and whether no other record might be one of them."""
-        links, damaged = store.read_links(self._host.cfs)
-        return {
-            link.id: (vmid, link) for vmid, link in links.items() if link.site == self._site.id
-        }, not damaged
+    def _links(self, wanted: Collection[str]) -> tuple[dict[str, tuple[int, Link]], bool]:
+        return find_links(self._host.cfs, self._site, wanted, self._board.vmids)
 
     def _send(self, fields: Mapping[str, object], payload: bytes = b"") -> None:
         with self._writing:
