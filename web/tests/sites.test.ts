@@ -1,8 +1,9 @@
 import { expect, test } from "vitest";
 
-import type { SiteGuest } from "../src/api/model";
+import type { Protection, SiteGuest } from "../src/api/model";
 import { time } from "../src/logic/format";
 import { powerActions } from "../src/logic/guest";
+import { isProtected, worst } from "../src/logic/protection";
 import { actionsFor, changedSettings, epochOf, pointChoices, siteForm } from "../src/logic/sites";
 
 const guest = (values: Partial<SiteGuest>): SiteGuest => ({ vmid: 100, type: "qemu", node: "n1", role: "owner", state: "ok", problems: [], ...values });
@@ -41,4 +42,13 @@ test("a time is read in the zone in which points are shown", () => {
 
 test("the latest state comes first, then the newest point", () => {
   expect(pointChoices([9, 10]).map(([value]) => value)).toEqual(["", "10", "9"]);
+});
+
+test.each([
+  ["error", "error", false],
+  ["ok", "ok", true],
+  ["none", "ok", false],
+])("a guest with local backups whose standby is '%s' counts as '%s'", (state, expected, protects) => {
+  const answers = { failover: { state: "none" }, backup: { state: "ok", "local-only": 1 }, site: { state } } as Protection;
+  expect([worst(answers), isProtected(answers)]).toEqual([expected, protects]);
 });

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from typing import get_args, get_type_hints
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,6 +10,8 @@ from quorate.cfs.sites import store
 from quorate.config.sites.ownership import Ownership, Role
 from quorate.health.checks import daemons, sites
 from quorate.health.checks.sites import check_sites
+from quorate.health.monitor import monitor
+from quorate.health.monitor.reports import read_reports
 from quorate.health.protection.answers import NO_SITE, describe
 from quorate.health.protection.site_loss import site_answers
 from quorate.sites.overview import Problem
@@ -116,6 +119,24 @@ def test_answer_for_the_loss_of_the_site(host, monkeypatch, link, status, state,
     answer = site_answers(host, [100])[100].to_api()
     assert answer["state"] == state
     assert text in describe("guest 100", answer, answer, answer).partition("If this site is lost: ")[2]
+
+
+@pytest.mark.parametrize(("link", "age", "states"), [(SENT, 600, {100: "error"}), (RECEIVED, 600, {})])
+def test_nodes_report_has_the_answers_of_the_guests_that_it_sends(host, monkeypatch, link, age, states):
+    pair(host, link)
+    publish(monkeypatch, age=age)
+    values = {}
+    monkeypatch.setattr(monitor.Monitor, "_publish", lambda _, published: values.update(published))
+    monkeypatch.setattr(monitor, "Notifier", Mock())
+    snapshot = Mock(online={}, proxmox=set(), state=Mock(guests=host.cfs.guests()))
+    monkeypatch.setattr(monitor, "Snapshot", lambda _: snapshot)
+    monkeypatch.setattr(monitor, "assess", lambda *_: {})
+    monkeypatch.setattr(monitor, "Arrivals", lambda _: Mock(step=lambda *_, **__: set()))
+    monkeypatch.setattr(monitor, "Runner", lambda *_: Mock(troubles=list))
+    daemon = monitor.Monitor(host)
+    daemon._assess(host)
+    daemon._round(0)
+    assert read_reports(Mock(status_get=lambda key, _: values.get(key)), ["n1"])["n1"].site_states == states
 
 
 def test_cluster_without_a_site_gets_no_third_line(host):

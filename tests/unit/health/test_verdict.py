@@ -54,6 +54,16 @@ def test_guest_whose_data_is_all_on_its_node_is_not_protected():
     assert subject.count([100]).items() >= {"protected": 0, "local-only": 1, "at-risk": 0}.items()
 
 
+@pytest.mark.parametrize(
+    ("site", "counted"),
+    [("error", "at-risk"), ("warning", "at-risk"), ("unknown", "unknown"), ("ok", "protected")],
+)
+@pytest.mark.parametrize("others", [{}, {"states": {100: ["none", "ok"]}, "local_only": [100]}])
+def test_standby_at_another_site_counts(site, counted, others):
+    counts = verdict(n2={"site_states": {100: site}, **others}).count([100])
+    assert [name for name in ("at-risk", "unknown", "protected") if counts[name]] == [counted]
+
+
 @pytest.mark.parametrize("report", [None, {"time": NOW - SILENCE_SECONDS - 1}, {"time": NOW + 3600}])
 def test_silent_node_is_a_finding_and_its_guests_are_unknown(report):
     subject = verdict(n2=report)

@@ -9,6 +9,7 @@ import type { Live } from "../api/live";
 import type { Protection } from "../api/model";
 import { go, useRoute } from "../app/useRoute";
 import { AnswerText } from "../health/Sign";
+import { BY_URGENCY, isProtected, worst } from "../logic/protection";
 import { formatRoute } from "../logic/route";
 import { siteAnswer } from "../logic/sites";
 import { DataTable, type Column } from "../shared/DataTable";
@@ -16,8 +17,6 @@ import { Failure } from "../shared/Failure";
 import { Section } from "../shared/Section";
 import { Jobs } from "./Jobs";
 
-const BY_URGENCY = ["error", "warning", "unknown", "ok", "none"] as const;
-const worst = ({ failover, backup }: Protection): string | undefined => BY_URGENCY.find((state) => state === failover.state || state === backup.state);
 const SITE_COLUMN: Column<Protection> = {
   label: "If this site is lost",
   show: (guest) => <AnswerText answer={siteAnswer(guest) ?? { state: "none", text: "not sent to another site" }} />,
@@ -29,7 +28,7 @@ const SELECTIONS = new Map<string, [label: string, includes: (guest: Protection)
   ["backup", ["All guests", () => true]],
   ["backup-at-risk", ["At risk", (guest) => worst(guest) === "error" || worst(guest) === "warning"]],
   ["backup-unknown", ["Unknown", (guest) => worst(guest) === "unknown"]],
-  ["backup-protected", ["Protected", (guest) => worst(guest) === "ok" && !guest.backup["local-only"]]],
+  ["backup-protected", ["Protected", isProtected]],
   ["backup-local-only", ["Backed up only on their own node", ({ backup }) => Boolean(backup["local-only"])]],
   ["backup-without-ha", ["Without HA", ({ failover }) => failover.state === "none"]],
   ["backup-without-backup", ["Without backup job", ({ backup }) => backup.state === "none"]],

@@ -29,6 +29,7 @@ from quorate.health.monitor.start_checks import StartChecks
 from quorate.health.monitor.verdict import read_verdict
 from quorate.health.protection import node_facts
 from quorate.health.protection.assessment import Assessment, assess
+from quorate.health.protection.site_loss import site_answers
 from quorate.health.protection.snapshot import Snapshot
 from quorate.node.host import Host
 from quorate.notify.detached import SENDER_TIMEOUT
@@ -87,6 +88,7 @@ class Monitor:
             or {}
         )
         self._guests: Mapping[int, Assessment] = {}
+        self._site_states: Mapping[int, str] = {}
         self._guest_troubles: list[Trouble] = []
         self._online: list[str] = []
         self._requests: set[str] = set()
@@ -155,6 +157,7 @@ class Monitor:
             answers={vmid: [answer.to_api() for answer in pair] for vmid, pair in self._guests.items()},
             refreshed=sorted(self._refreshed or ()),
             local_only=[vmid for vmid, pair in self._guests.items() if "local-only" in pair.backup.details],
+            site_states=self._site_states,
         )
         self._publish(to_values(report))
         try:
@@ -190,7 +193,7 @@ class Monitor:
         return []
 
     def _assess(self, host: Host) -> list[Trouble]:
-        self._guests = {}  # unknown if this fails
+        self._guests, self._site_states = {}, {}  # unknown if this fails
         snapshot = Snapshot(host)
         self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
         nodes = {host.node, *self._proxmox_nodes_to_assess(snapshot)}
@@ -199,6 +202,8 @@ class Monitor:
         )
         if owners := {vmid: each.node for vmid, each in snapshot.state.guests.items() if each.node in nodes}:
             self._guests = assess(snapshot, owners.keys() - unverified)
+            sites = site_answers(host, owners)
+            self._site_states = {vmid: each.state for vmid, each in sites.items() if each.state != "none"}
         self._guest_troubles = [
             *guest_troubles(self._guests, owners, snapshot.proxmox, is_quorate=host.cfs.quorate())
         ]

@@ -43,6 +43,8 @@ class Report:
     """The refresh requests after which all checks have run."""
     local_only: Sequence[int] = ()
     """The guests whose disks and backups would be lost with the node."""
+    site_states: Mapping[int, str] = field(default_factory=dict)
+    """The state of the third answer, for the guests that are sent to another site."""
 
 
 def to_values(report: Report) -> dict[str, bytes]:
@@ -52,6 +54,7 @@ def to_values(report: Report) -> dict[str, bytes]:
         "states": _paginate([*report.states.items()]),
         "answers": _paginate([*report.answers.items()]),
         "local": _paginate(report.local_only),
+        "site": _paginate([*report.site_states.items()]),
     }
     values = {
         _key(name, number): page for name, pages in sections.items() for number, page in enumerate(pages)
@@ -108,6 +111,7 @@ def _read(cfs: Cfs, node: str, head: Mapping[str, Any], with_answers: bool) -> R
         states=_states(node, section("states")),
         answers=dict(_entries(section("answers"))) if with_answers else {},
         local_only=tuple(_entries(section("local"))) if "local" in head["pages"] else (),
+        site_states=dict(_entries(section("site"))) if "site" in head["pages"] else {},
     )
 
 

@@ -102,27 +102,34 @@ class Verdict:
         """Return the `COUNTS` of these guests, without templates and standbys."""
         counts = dict.fromkeys(COUNTS, 0)
         local = {vmid for report in self.current.values() for vmid in report.local_only}
-        pairs = Counter(
-            (self.states(vmid), vmid in local)
+        triples = Counter(
+            ((*self.states(vmid), self._site_state(vmid)), vmid in local)
             for vmid in vmids
             if not (self.state.is_template(vmid) or self.state.is_standby(vmid))
         )
-        for (pair, is_local), number in pairs.items():
-            is_at_risk = "error" in pair or "warning" in pair
-            is_unknown = not is_at_risk and "unknown" in pair
-            is_protected = "ok" in pair and not (is_at_risk or is_unknown or is_local)
+        for (states, is_local), number in triples.items():
+            failover, backup, site = states
+            is_at_risk = "error" in states or "warning" in states
+            is_unknown = not is_at_risk and "unknown" in states
+            survives_node = site == "ok" or not is_local
+            is_protected = "ok" in states and survives_node and not (is_at_risk or is_unknown)
             applies = (
                 True,
                 is_protected,
                 is_at_risk,
                 is_unknown,
-                pair[0] == "none",
-                pair[1] == "none",
+                failover == "none",
+                backup == "none",
                 is_local,
             )
             for name, holds in zip(COUNTS, applies, strict=True):
                 counts[name] += number * holds
         return counts
+
+    def _site_state(self, vmid: int) -> str:
+        """Without a report, the other answers already make the guest count as unknown."""
+        report = self.current.get(self.state.guests[vmid].node)
+        return report.site_states.get(vmid, "none") if report else "none"
 
     def _membership_findings(self) -> Iterator[Finding]:
         offline = sorted(self.state.nodes().keys() - self.online)
