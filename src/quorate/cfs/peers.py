@@ -17,6 +17,8 @@ TOKEN_HASHES_FIELD: Final = "quorate-token-hashes"
 """Published by the nodes that verify an API token by the hash of its secret: those after 0.5."""
 BOOT_FIELD: Final = "quorate-boot"
 """The boot ID. Published by the nodes that take part in a shutdown of the cluster: those after 0.5."""
+NETWORKS_FIELD: Final = "quorate-networks"
+"""Published by the nodes that provide VNets: those after 0.5."""
 NO_LIVE_MIGRATION: Final = "a running VM cannot move between quorate and Proxmox VE"
 
 
@@ -59,6 +61,17 @@ def nodes_without_sites(cfs: Cfs) -> list[str]:
     versions = cfs.status_of_all(VERSION_KEY)
     return sorted(
         node for node in cfs.members().nodes if not _has_field(versions.get(node, b""), SITES_FIELD)
+    )
+
+
+def nodes_without_sdn(cfs: Cfs) -> list[str]:
+    """Return the members that are known to run a quorate without `NETWORKS_FIELD`. Raises CfsError."""
+    return sorted(
+        node
+        for node, version in cfs.status_of_all(VERSION_KEY).items()
+        if identify(version) is Product.QUORATE
+        and not _has_field(version, NETWORKS_FIELD)
+        and node in cfs.members().nodes
     )
 
 

@@ -17,6 +17,7 @@ from quorate.base.dataclass import dataclass
 from quorate.base.errors import QuorateError
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.cfs.errors import CfsError
+from quorate.cfs.peers import nodes_without_sdn
 from quorate.config.fw.firewall import format_firewall, parse_firewall
 from quorate.config.fw.model import (
     CLUSTER_FILE,
@@ -30,7 +31,7 @@ from quorate.config.fw.model import (
 from quorate.config.fw.options import TRIAL_SECONDS, option
 from quorate.config.fw.rules import REFERENCE, ipset_references
 from quorate.firewall import files
-from quorate.firewall.sdn_sets import read_sets, sets_in
+from quorate.firewall.sdn_sets import named_sets, read_sets, sets_in
 from quorate.node.host import Host
 from quorate.tasks.caller_warnings import warn_caller
 
@@ -96,6 +97,8 @@ def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFi
         changed = parse_firewall(text, file.level, cluster)
         _refuse_new_faults(path, file, changed)
         _refuse_excess(path, previous, changed, cluster)
+        if changed.level is not Level.VNET:
+            _refuse_sets_unknown_to_members(host, named_sets(text) - named_sets(previous))
         _refuse_without_effect(path, file, changed, changed if path == CLUSTER_FILE else cluster)
         if path == CLUSTER_FILE and names - _names(changed):
             _check_dependents(host, parse_firewall(previous, Level.CLUSTER, cluster), changed)
@@ -253,6 +256,15 @@ def _refuse_without_effect(
         raise EditError(
             f"the change would have no effect until /etc/pve/{path} (line {min(old).line}) is corrected:"
             f" {shown(min(old).cause)}"
+        )
+
+
+def _refuse_sets_unknown_to_members(host: Host, added: set[str]) -> None:
+    """For release 0.5 such a rule is faulty, and a blocking one holds back all later changes of its file."""
+    if added and (older := nodes_without_sdn(host.cfs)):
+        raise EditError(
+            f"node '{older[0]}' runs an older version of quorate, which cannot apply a rule with"
+            f" '+sdn/{min(added)}': update it first, or name the addresses in the rule"
         )
 
 

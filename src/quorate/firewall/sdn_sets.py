@@ -26,7 +26,11 @@ def read_sets(cfs: Cfs) -> tuple[SdnSet, ...]:
         return tuple(ipsets(store.running(), store.ipam()))
 
 
+def named_sets(*texts: str) -> set[str]:
+    return {name.lower() for text in texts if "+sdn/" in text for name in _REFERENCE.findall(text)}
+
+
 def sets_in(cfs: Cfs, *texts: str) -> tuple[SdnSet, ...]:
     """Return only the sets that these files name, so that other guests' addresses cause no reload."""
-    names = {name.lower() for text in texts if "+sdn/" in text for name in _REFERENCE.findall(text)}
+    names = named_sets(*texts)
     return tuple(each for each in read_sets(cfs) if each.name in names) if names else ()

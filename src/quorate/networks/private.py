@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import ipaddress
+import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import field
@@ -99,6 +101,12 @@ class PrivateNetwork:
             "forwards": list(map(str, self.forwards)),
             "nics": dict(self.nics),
         }
+
+    @property
+    def digest(self) -> str:
+        """Changes with the subnet and each setting, and not with other networks."""
+        content = json.dumps([str(self.subnet), self.to_json()], sort_keys=True)
+        return hashlib.sha1(content.encode(), usedforsecurity=False).hexdigest()
 
     def destination(self, forward: Forward, reservations: Iterable[Reservation]) -> Address | None:
         """Return where a forward leads, given the network's addresses. None: its NIC is no longer there."""

@@ -7,7 +7,9 @@ from typing import Final
 
 from quorate.base.waiting import wait_until
 from quorate.cfs.products import Product
+from quorate.cfs.sdn.store import SdnStore
 from quorate.networks.errors import NetworkError
+from quorate.networks.mixed_cluster import missing_vnets, unfit_nodes
 from quorate.networks.reports import EVERY_VNET, read_reports
 from quorate.node.host import Host
 from quorate.node.net.vnet_ports import UNIT
@@ -29,6 +31,8 @@ def await_nodes(
     from quorate.cluster.parallel_ssh import ask_nodes
 
     expected = set(online_nodes(host)) if nodes is None else set(online_nodes(host)) & set(nodes)
+    unfit = {node: reason for node, reason in unfit_nodes(host.cfs).items() if node in expected}
+    expected -= unfit.keys()
     failures: dict[str, str] = {}
 
     def late() -> set[str]:
@@ -49,6 +53,8 @@ def await_nodes(
     for node in late() & set(online_nodes(host)):
         failures[node] = f"no result within {APPLY_SECONDS:.0f} s: see 'journalctl -u pve-networks' there"
     lines = [f"node '{node}': {text}" for node, text in failures.items()]
+    if unfit:
+        lines += missing_vnets(SdnStore(host.cfs).running(), unfit, vnets).values()
     for node, report in read_reports(host.cfs).items():
         for vnet, text in report.errors.items() if node in expected and report.version >= version else ():
             if vnet == EVERY_VNET:

@@ -6,14 +6,15 @@ import ipaddress
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from quorate.base.packages import install_advice
-from quorate.cfs.peers import proxmox_nodes
 from quorate.cluster.parallel_ssh import ask_nodes
 from quorate.config.sdn.model import Address, SdnConfig
 from quorate.networks.creation import Survey
 from quorate.networks.facts import read_members
+from quorate.networks.mixed_cluster import unfit_nodes
 from quorate.networks.model import Member, is_ours
 from quorate.networks.private import PrivateNetwork
 from quorate.networks.reports import AVAILABLE, read_reports
@@ -41,15 +42,16 @@ def survey_nodes(host: Host) -> dict[str, Survey]:
     """Raises CfsError, NetworkError."""
     members = read_members(host)
     surveys = {node: Survey(addresses=member.addresses) for node, member in members.items()}
-    for node in surveys.keys() & set(proxmox_nodes(host.cfs)):
-        problem = f"node '{node}' runs Proxmox VE, which cannot be a gateway: name the others with 'nodes'"
-        surveys[node] = Survey(addresses=members[node].addresses, problems=(problem,))
     for node, said in ask_nodes(host, members.keys() & set(online_nodes(host)), _COMMAND).items():
         if said.failure:
             problem = f"cannot query node '{node}': {said.failure}"
             surveys[node] = Survey(addresses=members[node].addresses, problems=(problem,))
         else:
             surveys[node] = _parse(node, members[node], said.output)
+    for node, reason in unfit_nodes(host.cfs).items():
+        if node in surveys:
+            problem = f"node '{node}' cannot take part, since {reason}: name the others with 'nodes'"
+            surveys[node] = replace(surveys[node], problems=(problem,))
     return surveys
 
 

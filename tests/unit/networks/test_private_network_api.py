@@ -208,3 +208,13 @@ def test_pending_changes_of_others_are_not_applied(api):
     api("POST", "/cluster/sdn/zones", zone="other", type="simple")
     with pytest.raises(REFUSED, match="pending changes"):
         api("POST", "/cluster/networks", name="red")
+
+
+def test_change_with_an_outdated_digest_does_not_restore_removed_access(api):
+    api("POST", "/cluster/networks", name="red", allow="192.0.2.1")
+    digest = api("GET", "/cluster/networks/red")["digest"]
+    api("POST", "/cluster/networks", name="blue")
+    api("PUT", "/cluster/networks/red", allow="", digest=digest)
+    with pytest.raises(REFUSED, match="has changed"):
+        api("PUT", "/cluster/networks/red", allow="192.0.2.1,192.0.2.2", digest=digest)
+    assert api("GET", "/cluster/networks/red")["allow"] == []

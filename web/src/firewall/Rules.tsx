@@ -32,7 +32,7 @@ export function Rules({ scope, group }: { scope: Scope; group?: string }): React
     isInGroup: group !== undefined,
     groups: groups?.map((row) => row.group) ?? [],
     macros: macros?.map(({ macro }) => [macro, macro] as const) ?? [],
-    references: references.map(({ ref, comment }) => ({ value: ref, label: comment })),
+    references: references.map(({ ref, name, scope: origin, comment }) => ({ value: origin === "sdn" ? `+sdn/${name}` : ref, label: comment })),
   });
   // Whoever manages a VNet may be unable to read the cluster's groups
   const isReady = macros !== undefined && (groups !== undefined || level === "vnet");

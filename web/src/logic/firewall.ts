@@ -9,6 +9,7 @@ export type Level = "cluster" | "node" | "guest" | "vnet";
 type Suggestions = NonNullable<Field["suggestions"]>;
 
 const ACTIONS: Choices = [["ACCEPT", "Accept"], ["DROP", "Drop"], ["REJECT", "Reject"]];
+const FORWARD_ACTIONS = ACTIONS.slice(0, 2);
 const LOG_LEVELS: Choices = [["nolog", "No log"], ...["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"].map((level) => [level, level] as const)];
 const PROTOCOLS = ["tcp", "udp", "icmp", "ipv6-icmp", "gre", "esp", "sctp"].map((value) => ({ value }));
 const DIRECTIONS: Choices = [["in", "Incoming"], ["out", "Outgoing"], ["forward", "Routed by the node"], ["group", "Apply a security group"]];
@@ -38,7 +39,7 @@ export function ruleForm({ level, isInGroup, groups, macros, references }: RuleC
   });
   const fields = [
     choice("Direction", directions, option("type")),
-    choice("Action", [["", "Choose"], ...ACTIONS], action(false), { when, isRequired: true }),
+    choice("Action", [["", "Choose"], ...(level === "vnet" ? FORWARD_ACTIONS : ACTIONS)], action(false), { when, isRequired: true }),
     choice("Security group", [["", "Choose"], ...groups.map((name) => [name, name] as const)], action(true), { when: isGroup, isRequired: true }),
     field("Source", "text", option("source"), { ...addresses, hint: "An address, network, range, alias or +set." }),
     field("Destination", "text", option("dest"), addresses),
@@ -134,14 +135,14 @@ export function optionSettings(level: Level): Setting[] {
     return [
       toggle("Firewall", "enable", "0", "Without it nothing is filtered, neither nodes nor guests."),
       ...policies,
-      pick("Policy for routed traffic", ACTIONS.slice(0, 2), "policy_forward", "ACCEPT"),
+      pick("Policy for routed traffic", FORWARD_ACTIONS, "policy_forward", "ACCEPT"),
       LOG_RATE_LIMIT,
     ];
   }
   if (level === "vnet") {
     return [
       toggle("Firewall", "enable", "0", "It also needs the datacenter's firewall."),
-      pick("Policy", ACTIONS.slice(0, 2), "policy_forward", "ACCEPT"),
+      pick("Policy", FORWARD_ACTIONS, "policy_forward", "ACCEPT"),
       pick("Log of the policy", LOG_LEVELS, "log_level_forward", "nolog"),
     ];
   }

@@ -49,6 +49,7 @@ function PrivateNetworks({ live }: { live: Live }): ReactElement {
         columns={[
           { label: "Name", show: (row) => row.name, by: (row) => row.name },
           { label: "Subnet", show: (row) => `${row.subnet}${row.nat ? ", NAT" : ""}` },
+          { label: "Pool", show: (row) => row.pool ?? "–", onPhone: "hidden" },
           { label: "Status", show: (row) => <NodeStates network={row} />, isLong: true },
           { label: "Guests", show: (row) => row.guests.length, by: (row) => row.guests.length },
           { label: "Port forwards", show: (row) => row.forwards.map((each) => (row.inactive.includes(each) ? `${each} (inactive: its NIC is gone)` : each)).join(", ") || "–", isLong: true },
@@ -63,7 +64,7 @@ function PrivateNetworks({ live }: { live: Live }): ReactElement {
         }
       />
       {dialog?.kind === "create" && <CreateNetworkDialog live={live} onStarted={started} onClose={close} />}
-      {dialog?.kind === "edit" && <EditNetworkDialog network={dialog.network} onStarted={started} onClose={close} />}
+      {dialog?.kind === "edit" && <EditNetworkDialog live={live} network={dialog.network} onStarted={started} onClose={close} />}
       {dialog?.kind === "destroy" && (
         <ConfirmDialog title={`Destroy the network ${dialog.network.name}?`} submitLabel="Destroy" request={request("DELETE", "/cluster/networks/{name}", { name: dialog.network.name })} onDone={started} onClose={close} />
       )}

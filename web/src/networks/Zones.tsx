@@ -100,7 +100,7 @@ export function Zones({ live }: { live: Live }): ReactElement {
           />
         </Section>
       )}
-      {open && <VnetFirewall key={chosen} vnet={chosen} mayChange={mayChange(`/zones/${openZone}/${chosen}`)} />}
+      {open && <VnetFirewall key={chosen} vnet={chosen} isApplied={open["state"] !== "new"} mayChange={mayChange(`/zones/${openZone}/${chosen}`)} />}
       {dialog?.kind === "edit" && <SdnDialog target={dialog.target} types={types} zones={ownZones} onClose={close} />}
       {dialog?.kind === "remove" && <RemoveDialog target={dialog.target} onClose={close} />}
       {dialog?.kind === "apply" && <ConfirmDialog title="Apply the pending changes?" submitLabel="Apply" isDanger={false} request={request("PUT", "/cluster/sdn", {})} onDone={(upid) => tasks.notify(upid)} onClose={close} />}

@@ -18,7 +18,7 @@ def run(settings: Settings) -> None:
         raise ServiceError("please run as root")
     with loading_modules():
         from quorate.api.operations.root import version_info
-        from quorate.cfs.peers import BOOT_FIELD, SPARES_FIELD, TOKEN_HASHES_FIELD
+        from quorate.cfs.peers import BOOT_FIELD, NETWORKS_FIELD, SPARES_FIELD, TOKEN_HASHES_FIELD
         from quorate.cfs.products import COMPANIONS_FIELD, HISTORY_FIELD, PRODUCT_FIELD, SITES_FIELD
         from quorate.node.boot import boot_id
         from quorate.statd.daemon import serve
@@ -33,6 +33,7 @@ def run(settings: Settings) -> None:
                 COMPANIONS_FIELD: "1",
                 HISTORY_FIELD: "1",
                 SITES_FIELD: "1",
+                NETWORKS_FIELD: "1",
                 TOKEN_HASHES_FIELD: "1",
                 BOOT_FIELD: boot_id(Settings()),
             },

@@ -49,8 +49,13 @@ def _configuration(host: Host, store: SdnStore) -> Iterator[Trouble]:
     from quorate.config.sdn import files
     from quorate.config.sdn.changes import changes, left_out
     from quorate.config.sdn.rules import problems
+    from quorate.networks.mixed_cluster import missing_vnets, unfit_nodes
 
     running, pending = store.running(), store.pending()
+    if lines := [*missing_vnets(running, unfit_nodes(host.cfs)).values()]:  # those nodes cannot report it
+        yield Trouble(
+            Kind.VNET_UNAVAILABLE, "\n".join(lines[:MAX_LINES]), ("pvesh get /cluster/sdn/zones",), CLUSTER
+        )
     if lines := [*files.syntax_problems(store.texts()), *problems(pending)]:
         yield Trouble(
             Kind.SDN_INVALID, "\n".join(lines[:MAX_LINES]), ("grep -r . /etc/pve/sdn/*.cfg",), CLUSTER

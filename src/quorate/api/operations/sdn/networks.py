@@ -18,8 +18,9 @@ _SEE: Final = (*READ, "SDN.Use")
 
 def _list(ctx: Context, name: str | None = None) -> list[dict[str, Any]]:
     from quorate.networks.facts import read_members
+    from quorate.networks.mixed_cluster import unfit_nodes
     from quorate.networks.private import PrivateNetwork, private_names
-    from quorate.networks.reports import PENDING, private_status, read_probes, read_reports
+    from quorate.networks.reports import ERROR, PENDING, private_status, read_probes, read_reports
 
     store, caller = store_of(ctx), Caller.of(ctx).for_listing()
     config = store.running()
@@ -31,13 +32,16 @@ def _list(ctx: Context, name: str | None = None) -> list[dict[str, Any]]:
     ipam, reports, states = store.ipam(), read_reports(store.cfs), store.cfs.members().nodes
     members = read_members(Host(settings=ctx.settings, node=ctx.node))
     may_see, probes, rows = caller.guest_filter("VM.Audit"), read_probes(store.cfs), []
+    unfit = unfit_nodes(store.cfs)
     for each in names:
         network, zone = PrivateNetwork.of(config, each), config.zones[config.vnets[each].zone]
         ids = {node: member.node_id for node, member in sorted(members.items()) if zone.is_on(node)}
         addresses, nodes = network.node_addresses(ids), []
         for node in ids:
             status, message = private_status(reports.get(node), probes.get(node), each, config.version)
-            if node in states and not states[node].online:
+            if node in unfit:
+                status, message = ERROR, unfit[node]
+            elif node in states and not states[node].online:
                 status, message = PENDING, "the node is offline"
             optional = {"statusmsg": message, "address": str(addresses.get(node, ""))}
             nodes.append({"node": node, "status": status} | {k: v for k, v in optional.items() if v})
@@ -53,7 +57,9 @@ def _list(ctx: Context, name: str | None = None) -> list[dict[str, Any]]:
         numbers = {"vni": config.vnets[each].tag or 0, "mtu": zone.mtu or 1450}
         settings = {key: value for key, value in network.to_json().items() if key != "nics"}
         settings["inactive"] = [str(f) for f in network.forwards if not network.destination(f, reservations)]
-        rows.append({**row, **numbers, **settings, "nodes": nodes, "guests": guests})
+        rows.append(
+            {**row, **numbers, **settings, "nodes": nodes, "guests": guests, "digest": network.digest}
+        )
     return rows
 
 
@@ -135,6 +141,7 @@ _NETWORK: Final = Object(
         "inactive": Array(description="The port forwards whose NIC is no longer there.", items=String()),
         "nodes": Array(description="Its nodes.", items=_NODE),
         "guests": Array(description="The guests with an address that the caller may see.", items=_GUEST),
+        "digest": String(description="Digest of its settings, to detect changes."),
     }
 )
 
@@ -196,7 +203,13 @@ UPDATE: Final = Operation(
     name="update_private_network",
     description=f"Change a private network's pool, NAT, port forwards or allowed destinations. {_ONLY_HERE}",
     handler=_changing("update"),
-    parameters={**_NAME, **_SETTINGS},
+    parameters={
+        **_NAME,
+        **_SETTINGS,
+        "digest": String(
+            description="Refuse if the network has another digest.", max_length=64, optional=True
+        ),
+    },
     returns=_TASK,
     permission=_MAY_CHANGE,
     protected=True,

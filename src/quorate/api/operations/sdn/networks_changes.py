@@ -33,6 +33,7 @@ from quorate.networks.creation import (
     with_settings,
 )
 from quorate.networks.errors import NetworkError
+from quorate.networks.mixed_cluster import unfit_nodes
 from quorate.networks.private import DOMAIN, Forward, PrivateNetwork
 from quorate.networks.reports import read_reports
 from quorate.networks.rollout import await_nodes
@@ -106,6 +107,8 @@ def update(ctx: Context, name: str, pool: str | None = None, **params: Any) -> o
     surveys = survey_nodes(Host(settings=ctx.settings, node=ctx.node)) if settings.get("forwards") else {}
     with _changing(store) as before:
         old = PrivateNetwork.of(before, _existing(before, name))
+        if params.get("digest", old.digest) != old.digest:
+            raise NetworkError(f"network '{name}' has changed since it was read: open it again")
         new = _changed(store, before, name, settings)
         config = with_settings(before, new)
         added = [each for each in new.forwards if each not in old.forwards]
@@ -238,6 +241,11 @@ def _pool_effects(ctx: Context, name: str, pool: str | None) -> list[Effect]:
         effects.append(Effect(Kind.REVOKE, network_path(name), text))
     if pool:
         access.require_pool(users, pool)
+        if pool != old and (unfit := unfit_nodes(store_of(ctx).cfs)):
+            raise NetworkError(
+                f"node '{min(unfit)}' would drop the network from the pool, since it runs Proxmox VE or an"
+                f" older quorate: omit the pool, and grant PVESDNUser on {network_path(name)} instead"
+            )
         effects.append(note(f"whoever may change the NICs in pool {pool} may connect guests to it"))
     return effects
 

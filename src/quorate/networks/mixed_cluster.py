@@ -1,0 +1,41 @@
+"""Finds the members that cannot provide a network: those with an older quorate, or with Proxmox VE."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from quorate.cfs.client import Cfs
+from quorate.cfs.peers import nodes_without_sdn, proxmox_nodes
+from quorate.config.sdn.model import SdnConfig
+
+OLDER: Final = "it runs an older version of quorate, which has no VNets"
+PROXMOX: Final = "it runs Proxmox VE, which cannot be a gateway"
+MAX_NAMED: Final = 10
+"""VNets in one message."""
+
+
+def unfit_nodes(cfs: Cfs) -> dict[str, str]:
+    """Return the members that cannot be in a private network, with the reason. Raises CfsError."""
+    proxmox = (node for node in proxmox_nodes(cfs) if node in cfs.members().nodes)
+    return dict.fromkeys(proxmox, PROXMOX) | dict.fromkeys(nodes_without_sdn(cfs), OLDER)
+
+
+def missing_vnets(
+    config: SdnConfig, unfit: dict[str, str], vnets: Collection[str] | None = None
+) -> dict[str, str]:
+    """Return a message for each unfit node that is to have one of ``vnets``, by default of all."""
+    messages = {}
+    for node, reason in sorted(unfit.items()):
+        names = [
+            f"'{name}'"
+            for name in sorted(config.vnets)
+            if (vnets is None or name in vnets) and (reason == OLDER or config.is_managed(name))
+            if (zone := config.zone_of(name)) and zone.is_on(node)
+        ]
+        if names:
+            messages[node] = (
+                f"node '{node}' cannot provide {', '.join(names[:MAX_NAMED])}, since {reason}:"
+                f" {'update' if reason == OLDER else 'convert'} it, or leave it out of the zone's 'nodes'"
+            )
+    return messages
