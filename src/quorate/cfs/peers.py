@@ -66,12 +66,13 @@ def nodes_without_sites(cfs: Cfs) -> list[str]:
 
 def nodes_without_sdn(cfs: Cfs) -> list[str]:
     """Return the members that are known to run a quorate without `NETWORKS_FIELD`. Raises CfsError."""
+    if not (members := cfs.members().nodes):
+        return []
     return sorted(
         node
         for node, version in cfs.status_of_all(VERSION_KEY).items()
-        if identify(version) is Product.QUORATE
-        and not _has_field(version, NETWORKS_FIELD)
-        and node in cfs.members().nodes
+        if node in members and identify(version) is Product.QUORATE
+        if not _has_field(version, NETWORKS_FIELD)
     )
 
 

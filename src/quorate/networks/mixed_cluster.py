@@ -21,6 +21,18 @@ def unfit_nodes(cfs: Cfs) -> dict[str, str]:
     return dict.fromkeys(proxmox, PROXMOX) | dict.fromkeys(nodes_without_sdn(cfs), OLDER)
 
 
+def creation_blockers(cfs: Cfs) -> list[str]:
+    """List the members that forbid any new VNet, also one that leaves them out. Raises CfsError.
+
+    They authorize a NIC on it as on a bridge of their own, and the guest could then migrate into the VNet.
+    """
+    return [
+        f"node '{node}' runs an older version of quorate, which would let users connect guests to a new VNet"
+        " without its permissions: update it first"
+        for node in nodes_without_sdn(cfs)
+    ]
+
+
 def missing_vnets(
     config: SdnConfig, unfit: dict[str, str], vnets: Collection[str] | None = None
 ) -> dict[str, str]:

@@ -54,7 +54,9 @@ def test_older_node_fails_only_the_changes_of_networks_that_include_it(api, clie
     n2_runs(OLDER)
     await_nodes(client.host, 1)
     assert findings(client) == []
+    n2_runs(CURRENT)
     api("POST", "/cluster/networks", name="blue")
+    n2_runs(OLDER)
     await_nodes(client.host, 1, vnets=["red"])
     for vnets in (None, ["blue"]):
         with pytest.raises(NetworkError, match=r"node 'n2' cannot provide 'blue'.*older version"):
@@ -84,19 +86,28 @@ def test_proxmox_node_provides_the_vnets_of_other_zones(api, client, n2_runs):
     assert "cannot provide 'desks'" in findings(client)[0]
 
 
-@BOTH
-def test_survey_rejects_such_a_node_also_while_it_is_offline(client, n2_runs, monkeypatch, version, cause):
+def test_no_vnet_is_created_while_a_node_would_authorize_it_as_its_own_bridge(api, n2_runs):
+    n2_runs(OLDER)
+    with pytest.raises(REFUSED, match=r"'n2'.*update it first"):
+        api("POST", "/cluster/networks", name="red", nodes="n1")
+    api("POST", "/cluster/sdn/zones", zone="office", type="simple", nodes="n1")
+    api("PUT", "/cluster/sdn")
+    api("POST", "/cluster/sdn/vnets", vnet="desks", zone="office")
+    with pytest.raises(REFUSED, match=r"'n2'.*update it first"):
+        api("PUT", "/cluster/sdn")
+
+
+def test_survey_rejects_a_proxmox_node(client, n2_runs, monkeypatch):
     monkeypatch.setattr(survey, "ask_nodes", lambda *_: {})
-    n2_runs(version)
+    n2_runs(PROXMOX)
     (problem,) = survey.survey_nodes(client.host)["n2"].problems
-    assert cause in problem
+    assert "Proxmox VE" in problem
     assert "'nodes'" in problem
 
 
-@pytest.mark.parametrize("version", [OLDER, PROXMOX])
-def test_pool_is_refused_while_a_node_would_drop_it(api, n2_runs, version):
+def test_pool_is_refused_while_a_node_would_drop_it(api, n2_runs):
     api("POST", "/cluster/networks", name="red", nodes="n1", pool="red")
-    n2_runs(version)
+    n2_runs(PROXMOX)
     with pytest.raises(REFUSED, match="PVESDNUser on /sdn/zones/blue/blue"):
         api("POST", "/cluster/networks", name="blue", nodes="n1", pool="blue")
     with pytest.raises(REFUSED, match="'n2'"):

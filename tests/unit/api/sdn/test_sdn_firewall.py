@@ -20,6 +20,7 @@ IPAM = {"zones": {"zz": {"subnets": {"10.5.0.0/24": {"ips": {"10.5.0.100": {"vmi
 
 @pytest.fixture(autouse=True)
 def _network(node):
+    node.write(".members", json.dumps({"nodename": "n1", "version": 0}))
     node.write("sdn/.running-config", json.dumps(RUNNING))
     node.write("sdn/pve-ipam-state.json", json.dumps(IPAM))
     node.write(CLUSTER_FW, "[OPTIONS]\nenable: 1\n[group web]\nFORWARD ACCEPT -p tcp -dport 80\n")

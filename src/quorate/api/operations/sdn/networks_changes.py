@@ -18,6 +18,7 @@ from quorate.api.operations.sdn.common import invalid, require, store_of
 from quorate.base.errors import QuorateError
 from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.log import record
+from quorate.cfs.peers import proxmox_nodes
 from quorate.cfs.sdn.store import SdnStore
 from quorate.config import datacenter
 from quorate.config.sdn.model import Network, SdnConfig
@@ -33,7 +34,7 @@ from quorate.networks.creation import (
     with_settings,
 )
 from quorate.networks.errors import NetworkError
-from quorate.networks.mixed_cluster import unfit_nodes
+from quorate.networks.mixed_cluster import creation_blockers
 from quorate.networks.private import DOMAIN, Forward, PrivateNetwork
 from quorate.networks.reports import read_reports
 from quorate.networks.rollout import await_nodes
@@ -59,6 +60,8 @@ def create(ctx: Context, name: str, pool: str | None = None, **params: Any) -> o
     settings, granted = _settings(ctx, params), _pool_effects(ctx, name, pool)
     if name not in store.running().vnets:  # or its own bridge would be blamed
         vnets.refuse_interface_name(ctx, name)
+    if blockers := creation_blockers(store.cfs):
+        raise NetworkError("; ".join(blockers))
     surveys = survey_nodes(host)
     with _changing(store) as before:
         config = add_network(before, request, surveys)
@@ -241,10 +244,10 @@ def _pool_effects(ctx: Context, name: str, pool: str | None) -> list[Effect]:
         effects.append(Effect(Kind.REVOKE, network_path(name), text))
     if pool:
         access.require_pool(users, pool)
-        if pool != old and (unfit := unfit_nodes(store_of(ctx).cfs)):
+        if pool != old and (proxmox := proxmox_nodes(store_of(ctx).cfs)):
             raise NetworkError(
-                f"node '{min(unfit)}' would drop the network from the pool, since it runs Proxmox VE or an"
-                f" older quorate: omit the pool, and grant PVESDNUser on {network_path(name)} instead"
+                f"node '{min(proxmox)}' runs Proxmox VE, which would drop the network from the pool:"
+                f" omit the pool, and grant PVESDNUser on {network_path(name)} instead"
             )
         effects.append(note(f"whoever may change the NICs in pool {pool} may connect guests to it"))
     return effects

@@ -22,6 +22,7 @@ from quorate.config.sdn.model import SdnConfig, SdnError, Subnet, Vnet
 from quorate.config.sdn.rules import new_problems
 from quorate.firewall.files import dependent_files, read_text
 from quorate.guests.core.config.vnet_users import users_of
+from quorate.networks.mixed_cluster import creation_blockers
 from quorate.node.host import Host
 from quorate.schema import Context, Effect, Kind, Plan
 from quorate.schema.plans import note, sentence
@@ -44,6 +45,8 @@ def check_pending(ctx: Context, store: SdnStore, running: SdnConfig, pending: Sd
     blockers = [*files.syntax_problems(store.texts()), *new_problems(running, pending)]
     blockers += removal_blockers(ctx, running.vnets.keys() - pending.vnets.keys())
     blockers += _stranded_guests(store.cfs, running, pending)
+    if pending.vnets.keys() - running.vnets.keys():
+        blockers += creation_blockers(store.cfs)
     document = files.load_object(files.RUNNING_FILE, store.content(files.RUNNING_FILE))
     for change in changes(running, pending):
         for key, part in (("controller", "controllers"), ("fabric", "fabrics")):
