@@ -54,6 +54,8 @@ class Feature(Enum):
     """While a VM has it open, only its QEMU resizes it. Otherwise the storage does, and QEMU is notified."""
     TEMPLATE = auto()
     LINKED_CLONE = auto()
+    TEMPORARY_CLONE = auto()
+    """A snapshot can be cloned, but not for users: the clone's ID does not show what it depends on."""
     COPY = auto()
     """This state can be opened for reading."""
     GROWS_ON_WRITE = auto()
@@ -368,6 +370,10 @@ class Driver(ABC):
     def rollback(self, volume: VolumeName, name: str) -> None:
         """Return a volume that no guest uses to a snapshot, which stays."""
         raise self.unsupported(volume, "rolled back")
+
+    def restore(self, volume: VolumeName, name: str) -> None:
+        """Like `rollback` for a disk, but all later snapshots stay too. Not atomic; repeatable."""
+        self.rollback(volume, name)
 
     # Replication by snapshots
 

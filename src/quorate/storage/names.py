@@ -31,6 +31,11 @@ LOST_COPY: Final = re.compile(r"[:/](?:vm|subvol)-(\d+)-lost-(\d{1,11})-[^/]+$")
 """Finds guest and time in the ID of a volume with writes that a failover left behind."""
 POINT_COPY: Final = re.compile(r"[:/]vm-\d+-point-\d{1,11}-[^/]+$")
 """Matches the ID of a volume that is a standby's recovery point."""
+TREE_IMAGE: Final = re.compile(r"[:/]vm-\d+-site-[^/]+$")
+"""Matches the ID of the image in which a container's dataset or subvolume is sent to another site."""
+_TREE: Final = re.compile(
+    r"([^:]+:)(?:.*/)?(?:subvol|vm)-(\d+)-([^/]+)\.subvol|([^:]+:)(?:basevol-[^/]+/)?subvol-(\d+)-([^/]+)"
+)
 FILES: Final = {
     "iso": re.compile(r"[^/]+\.(?:iso|img)", re.IGNORECASE),
     "vztmpl": re.compile(r"[^/]+\.tar(?:\.(?:gz|xz|zst|bz2))?"),
@@ -149,6 +154,13 @@ def parse_any_name(text: str) -> VolumeName:
 def stem_of(volume: VolumeName) -> str:
     """Return a disk's name without directory and format, such as ``vm-100-disk-0``."""
     return volume.file.rpartition("/")[2].removesuffix(f".{volume.format}")
+
+
+def tree_image_id(volid: str) -> str:
+    """Return the `TREE_IMAGE` for a container's directory tree; for any other volume, its own ID."""
+    if (match := _TREE.fullmatch(volid)) is None:
+        return volid
+    return match.expand(r"\1\2/vm-\2-site-\3.raw" if match[1] else r"\4vm-\5-site-\6")
 
 
 def guest_of(volid: str) -> int | None:

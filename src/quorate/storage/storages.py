@@ -419,7 +419,7 @@ class Storages:
         return driver.snapshot_time(volume, name)
 
     def snapshot(self, volid: str, action: str, name: str) -> None:
-        """``create``, ``roll back to`` or ``delete`` a snapshot.
+        """``create``, ``roll back to``, ``restore`` (see `Driver.restore`) or ``delete`` a snapshot.
 
         No guest may use the disk during a rollback, nor at all if it has `Feature.SNAPSHOT_BY_QEMU`.
         """
@@ -428,9 +428,10 @@ class Storages:
         actions = {
             "create": driver.create_snapshot,
             "roll back to": driver.rollback,
+            "restore": driver.restore,
             "delete": driver.delete_snapshot,
         }
-        is_write = action == "roll back to"
+        is_write = action in ("roll back to", "restore")
         is_replicable = not is_write and driver.replication_format(volume) is not None
         own = OwnSnapshots(self.host.settings, driver.place(volume)) if is_replicable else None
         with (

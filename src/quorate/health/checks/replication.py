@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from quorate.base.units import age_text
+from quorate.cfs.sites.store import SERIAL
 from quorate.config.replication import FILE, file_problems
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.jobs import read_file, read_jobs
@@ -124,7 +125,8 @@ def check_lost_writes(host: Host) -> list[Trouble]:
 
     Raises CfsError.
     """
-    return [_lost_trouble(host, disk) for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())]
+    replicates = host.cfs.exists(FILE) or host.cfs.exists(SERIAL)
+    return [_lost_trouble(host, disk) for disk in (list_lost(host)[0] if replicates else ())]
 
 
 def _lost_trouble(host: Host, disk: LostDisk) -> Trouble:

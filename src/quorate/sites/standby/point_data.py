@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -19,7 +18,7 @@ from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.node.host import Host
 from quorate.sites.errors import SiteError
 from quorate.sites.standby import copy as copies, points
-from quorate.sites.standby.point_records import SNAPSHOT_PREFIX, Point, usable_points
+from quorate.sites.standby.point_records import Point, usable_points
 from quorate.storage.driver import Feature
 from quorate.storage.location import File, block_node
 from quorate.storage.names import StorageError
@@ -40,22 +39,8 @@ def find_point(host: Host, vmid: int, link: Link, time: int) -> Point:
     """Return the newest point that is not later than ``time``."""
     found = usable_points(host.cfs, link.id)
     if earlier := [point for point in found if point.time <= time]:
-        point = earlier[-1]
-        check_readable(host, point.copy.volumes.values(), point.node)
-        return point
+        return earlier[-1]
     raise SiteError(f"guest {vmid} has no recovery point that old: see 'pvesr site status {vmid}'")
-
-
-def check_readable(host: Host, volids: Iterable[str], node: str) -> None:
-    """Refuse volumes whose snapshots only their storage's own tools can read."""
-    for storage, _, name in (volid.partition(":") for volid in volids):
-        driver = Storages(host).driver(storage, node)
-        volume = driver.parse_name(name)
-        if Feature.SNAPSHOT in driver.features(volume) and Feature.COPY not in driver.features(volume, "any"):
-            raise SiteError(
-                f"the snapshots of '{storage}:{name}' cannot be read: its recovery points are the snapshots"
-                f" '{SNAPSHOT_PREFIX}TIME__', which the storage's own tools can clone or roll back to"
-            )
 
 
 def return_to_point(guest: Guest, link: Link) -> Link:
@@ -80,10 +65,8 @@ def return_to_point(guest: Guest, link: Link) -> Link:
     for number, volid in point.copy.volumes.items():
         if number in point.duplicates:
             Copier(storages).copy(point.duplicates[number], volid)
-        elif _can_roll_back(storages, volid, point.snapshot):
-            storages.snapshot(volid, "roll back to", point.snapshot)
-        else:  # a rollback would destroy the newer points
-            Copier(storages).copy(volid, volid, snapshot=point.snapshot)
+        else:
+            storages.snapshot(volid, "restore", point.snapshot)
     return copies.adopt(guest.config, link, point.copy)
 
 
@@ -98,6 +81,8 @@ def clone_disk(host: Host, owner: int, point: Point, number: str, vmid: int) -> 
     if Feature.LINKED_CLONE in storages.features(volid, point.snapshot):
         return storages.clone(volid, vmid, point.snapshot)
     driver, volume = storages.resolve_active(volid)
+    if Feature.TEMPORARY_CLONE in driver.features(volume, point.snapshot):
+        return driver.volid(driver.clone(volume, vmid, point.snapshot))
     if (free := driver.room_for_writes([volume])) is not None:  # or the standby's runs would fail
         require_room_for_copy(storage, min(size, driver.info(volume).used), free)
     is_inside = Feature.SNAPSHOT_BY_QEMU in storages.features(volid)
@@ -128,14 +113,6 @@ def _keep_present(guest: Guest, link: Link) -> None:
                 name = keep_lost_writes(host, volid, int(host.clock.now()))
                 store.update({volid: replace(entry, written=False)})
                 host.out.line(f"keeping the present content of '{volid}' in '{name}'")
-
-
-def _can_roll_back(storages: Storages, volid: str, snapshot: str) -> bool:
-    try:
-        storages.check_rollback(volid, snapshot)
-    except StorageError:
-        return False
-    return True
 
 
 def _copy_in_slices(host: Host, owner: int, volid: str, snapshot: str, vmid: int, new: str) -> None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
-from contextlib import closing
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
 
 from quorate.storage.backends.disk_names import free_disk_name
 from quorate.storage.driver import Driver, Feature, Transfer
@@ -90,6 +91,16 @@ class BlockDriver(Driver):
     def data_ranges(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterable[tuple[int, int]]:
         """Return ascending (start, end) ranges of an active volume outside which it reads as zeros."""
         return [(0, size)]
+
+    def changed_ranges(self, volume: VolumeName, old: str, new: str) -> tuple[tuple[int, int], ...]:
+        """Return the clusters outside which two snapshots are equal. Call it within `opened_snapshot`."""
+        raise self.unsupported(volume, "compared with a snapshot")
+
+    @contextmanager
+    def opened_snapshot(self, volume: VolumeName, name: str) -> Iterator[Path]:
+        """Yield a device with the content of a raw volume's snapshot."""
+        with self.activated(volume, name) as location:
+            yield Path(filename(location))
 
     def read_pieces(
         self, volume: VolumeName, snapshot: str | None, size: int

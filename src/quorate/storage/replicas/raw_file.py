@@ -49,6 +49,11 @@ class RawFile:
             data += more
         return data.ljust(length, b"\0")
 
+    def write(self, offset: int, data: bytes) -> None:
+        while data:
+            count = os.pwrite(self.fd, data, offset)
+            offset, data = offset + count, data[count:]
+
     def data(self) -> tuple[Range, ...]:
         """Return the byte ranges of a file that are not holes."""
         ranges, end = [], 0

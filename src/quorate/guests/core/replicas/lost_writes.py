@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.dataclass import dataclass
+from quorate.cfs.sites.store import SERIAL
 from quorate.config.guest import path_of
 from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.lost_expiry import schedule_expiry
@@ -55,7 +56,7 @@ def keep_lost_writes(host: Host, volid: str, now: int) -> str:
             " them"
         ) from err
     schedule_expiry(host, volume.owner, driver.volid(copy))
-    record_new(host, driver.volid(copy))
+    record_new(host, driver.volid(copy), is_shared=driver.storage.shared)
     return driver.volid(copy)
 
 
@@ -90,21 +91,29 @@ def _lost_name(driver: Driver, volume: VolumeName, now: int) -> VolumeName:
 
 
 def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:
-    """Return those of this node, oldest first, and the errors of the storages that could not be read."""
+    """Return those of this node, oldest first, and the errors of the storages that could not be read.
+
+    Only a site's takeover leaves one on a shared storage. It belongs to the node of its guest, if any.
+    """
     storages, found, errors = Storages(host), [], []
+    has_sites = host.cfs.exists(SERIAL)
     for name in storages.names():
         try:
             storage = storages.storage(name)
         except StorageError:
             continue  # disabled
-        if storage.shared or {"images", "rootdir"}.isdisjoint(storage.contents):
+        if (storage.shared and not has_sites) or {"images", "rootdir"}.isdisjoint(storage.contents):
             continue
         try:
             for entry in storages.volumes(name):
                 volid, size = str(entry["volid"]), int(str(entry.get("size", 0)))
                 if match := LOST_COPY.search(volid):
-                    found.append(LostDisk(volid=volid, guest=int(match[1]), time=int(match[2]), size=size))
-                elif left := find_left(host, volid):
+                    guest = host.cfs.guests().get(int(match[1])) if storage.shared else None
+                    if guest is None or guest.node == host.node:
+                        found.append(
+                            LostDisk(volid=volid, guest=int(match[1]), time=int(match[2]), size=size)
+                        )
+                elif not storage.shared and (left := find_left(host, volid)):
                     found.append(LostDisk(volid=volid, guest=left[0], time=left[1], size=size))
         except StorageError as err:
             errors.append(f"storage '{name}': {err}")

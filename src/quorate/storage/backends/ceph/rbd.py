@@ -7,7 +7,7 @@ import errno
 import shutil
 import time
 import uuid
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -34,6 +34,7 @@ from quorate.storage.names import (
     VolumeMissingError,
     VolumeName,
 )
+from quorate.storage.replicas.clusters import Ranges, covering
 from quorate.storage.tools import MissingToolError, ToolError, require_tool, run_tool
 from quorate.storage.transfer import raw_streams
 from quorate.storage.transfer.flushing import flush_device
@@ -277,6 +278,21 @@ class RbdDriver(BlockDriver):
 
     # Snapshots
 
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        """A full copy: a clone would keep the image from being deleted."""
+        assert volume.owner is not None
+        pool, partial = self._pool, self.parse_name(f"vm-{volume.owner}-unfinished-copy")
+        self._check_header(volume)
+        self.flush(volume)
+        self.free(partial)  # left by a crash
+        try:
+            arguments = ["cp", *self._data_pool, pool.spec(volume.file), pool.spec(partial.file)]
+            pool.work("copy", volume.file, *arguments, report=self.host.out.line)
+            self.rename(partial, new)
+        except StorageError:
+            self.discard_incomplete(partial)
+            raise
+
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         return [name for name, _, _ in self._pool.snapshots(volume.file) if name != BASE_SNAPSHOT]
 
@@ -346,6 +362,20 @@ class RbdDriver(BlockDriver):
         if snapshot is None:
             return int(self._pool.describe(volume.file)["size"])
         return self._snapshot(volume, snapshot).size
+
+    def data_ranges(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterable[tuple[int, int]]:
+        return [(0, size)] if snapshot is None else self._pool.changed_objects(volume.file, None, snapshot)
+
+    def changed_ranges(self, volume: VolumeName, old: str, new: str) -> Ranges:
+        return covering(self._pool.changed_objects(volume.file, old, new))
+
+    @contextlib.contextmanager
+    def opened_snapshot(self, volume: VolumeName, name: str) -> Iterator[Path]:
+        try:
+            yield self.map_volume(volume, name)
+        finally:
+            with contextlib.suppress(VolumeInUseError):  # its deletion tries again
+                self.deactivate_volume(volume, name)
 
     def read_pieces(
         self, volume: VolumeName, snapshot: str | None, size: int

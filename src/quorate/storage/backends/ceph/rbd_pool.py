@@ -112,6 +112,12 @@ class Pool:
         rows = sorted(self._query(image, "snap", "ls"), key=lambda row: row["id"])
         return [Snapshot(row["name"], int(row["size"]), row["protected"] in ("true", True)) for row in rows]
 
+    def changed_objects(self, image: str, old: str | None, new: str) -> list[tuple[int, int]]:
+        """Return the ranges that were written or discarded between two snapshots, or until the second."""
+        options = ["--whole-object", *(["--from-snap", old] if old else [])]  # which uses the object map
+        rows = self._query(image, "diff", *options, snapshot=new)
+        return sorted((int(row["offset"]), int(row["offset"]) + int(row["length"])) for row in rows)
+
     def children(self, image: str, snapshot: str | None = None) -> list[str]:
         """List the clones of a snapshot, or of all snapshots, including those in the trash."""
         rows = self._query(image, "children", "--all", snapshot=snapshot)

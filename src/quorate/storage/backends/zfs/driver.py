@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
 
-from quorate.storage.backends.zfs import datasets as zfs, increments as zfs_increments, streams as zfs_streams
+from quorate.storage.backends.zfs import (
+    changes,
+    datasets as zfs,
+    devices as zfs_devices,
+    increments as zfs_increments,
+    streams as zfs_streams,
+)
 from quorate.storage.backends.zfs.rewinding import plan_rewind, rewind
 from quorate.storage.backends.zfs.volumes import ZfsVolumes, as_base
 from quorate.storage.driver import SnapshotIdentity, Transfer
@@ -16,7 +24,11 @@ from quorate.storage.names import (
     VolumeName,
 )
 from quorate.storage.own_snapshots import RESERVED, OwnSnapshots
+from quorate.storage.replicas import clusters
+from quorate.storage.replicas.clusters import CLUSTER, Ranges
+from quorate.storage.replicas.raw_file import open_raw
 from quorate.storage.room import require_room_for_copy
+from quorate.storage.transfer.streams import naming_errors
 
 
 class ZfsPoolDriver(ZfsVolumes):
@@ -143,6 +155,47 @@ class ZfsPoolDriver(ZfsVolumes):
         for name in self.list_snapshots(new) if transfer.with_snapshots else ():
             if name.startswith(RESERVED):  # with them it would look like a replica
                 self.delete_snapshot(new, name)
+
+    def data_ranges(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterable[tuple[int, int]]:
+        if snapshot is None:
+            return [(0, size)]
+        return changes.data_ranges(self.host, self._dataset(volume), snapshot, self._reading(volume))
+
+    def changed_ranges(self, volume: VolumeName, old: str, new: str) -> Ranges:
+        return changes.changed_ranges(self.host, self._dataset(volume), old, new, self._reading(volume))
+
+    @contextmanager
+    def opened_snapshot(self, volume: VolumeName, name: str) -> Iterator[Path]:
+        """Through a clone: ``snapdev`` would show every snapshot to udev and LVM."""
+        what = f"unable to open snapshot '{name}' of volume '{self.volid(volume)}'"
+        self._discard_abandoned_clones(volume)
+        with zfs.temporary_name(self.host) as temporary:
+            clone, options = f"{self.parent}/{temporary}", ["-o", "readonly=on", "-o", "volmode=dev"]
+            try:
+                zfs.change(["clone", *options, self._own_snapshot(volume, name), clone], what)
+                zfs_devices.wait_for_device(self.host, clone, what)
+                yield zfs_devices.device_path(clone)
+            finally:
+                zfs_streams.discard(self.host, clone)
+
+    def restore(self, volume: VolumeName, name: str) -> None:
+        """A rollback would destroy the later snapshots, so this writes back what has changed."""
+        dataset = self._dataset(volume)
+        what = f"unable to return volume '{self.volid(volume)}' to snapshot '{name}'"
+        self._check_closed(volume, what)
+        zfs_streams.remove_abandoned_snapshots(self.host, dataset, what)
+        with zfs.temporary_name(self.host) as present:
+            try:
+                zfs.change(["snapshot", f"{dataset}@{present}"], what)
+                changed = self.changed_ranges(volume, name, present)
+            finally:
+                zfs_streams.discard(self.host, f"{dataset}@{present}")
+        size = self.info(volume).size
+        with self.opened_snapshot(volume, name) as path, naming_errors(self.volid(volume)):
+            with open_raw(path) as source, open_raw(self.map_volume(volume), os.O_WRONLY) as target:
+                for offset in (each for each in clusters.offsets(changed) if each < size):
+                    target.write(offset, source.read(offset, min(CLUSTER, size - offset)))
+            self.flush(volume)
 
     def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
         found = (zfs.properties(self._dataset(each), "available", self._reading(each)) for each in volumes)

@@ -27,6 +27,7 @@ from quorate.storage.backends.zfs.rewinding import refuse_pinned
 from quorate.storage.driver import BACKUP_SNAPSHOT, REPLICATION_PREFIX, Feature, Volume, VolumeInfo
 from quorate.storage.location import BlockDevice, Directory, Location
 from quorate.storage.names import (
+    TREE_IMAGE,
     StorageError,
     VolumeExistsError,
     VolumeInUseError,
@@ -139,6 +140,8 @@ class ZfsVolumes(BlockDriver):
         if snapshot is None:
             features.add(Feature.COPY)
             features |= {Feature.LINKED_CLONE} if volume.is_base else {Feature.RESIZE, Feature.TEMPLATE}
+        elif volume.format == "raw":
+            features.add(Feature.TEMPORARY_CLONE)
         return frozenset(features)
 
     def location(self, volume: VolumeName, snapshot: str | None = None) -> Location:
@@ -158,7 +161,8 @@ class ZfsVolumes(BlockDriver):
             block_size = int(block.rstrip("km") or 0) * _UNITS.get(block[-1:], 1)
             options = ["-V", str(_round_up(max(size, 1), block_size))]
             options += ["-b", str(block_size)] if block_size else []
-            options += ["-s"] if self._is_sparse() else []
+            is_image = volume is not None and TREE_IMAGE.search(self.volid(volume))  # as sparse as its tree
+            options += ["-s"] if self._is_sparse() or is_image else []
         return self._create(["create", *options], vmid, form, volume, what)
 
     def free(self, volume: VolumeName) -> bool:
@@ -179,6 +183,7 @@ class ZfsVolumes(BlockDriver):
             dataset = self._dataset(volume)
             if obstacle := self._child_obstacle(volume):
                 raise VolumeInUseError(f"volume '{self.volid(volume)}': {obstacle}. {_MOVE_CHILD}")
+            self._discard_abandoned_clones(volume)
             pins = zfs.list_pins(dataset, self._reading(volume))
             if clones := sorted(clone for _, clones in pins.values() for clone in clones):
                 names = ", ".join(clone.removeprefix(f"{self.parent}/") for clone in clones)
@@ -333,8 +338,16 @@ class ZfsVolumes(BlockDriver):
         options: list[str] = []
         if volume.format == "subvol":  # a clone inherits from its parent dataset, not from its origin
             options = [*_SUBVOL_OPTIONS, "-o", f"refquota={self.info(volume).size or 'none'}"]
-        arguments = ["clone", *options, f"{self._dataset(volume)}@{BASE_SNAPSHOT}"]
-        return replace(self._create(arguments, vmid, volume.format, None, what), base=volume.file)
+        arguments = ["clone", *options, zfs.snapshot_path(self._dataset(volume), snapshot or BASE_SNAPSHOT)]
+        clone = self._create(arguments, vmid, volume.format, None, what)
+        return clone if snapshot else replace(clone, base=volume.file)
+
+    def _discard_abandoned_clones(self, volume: VolumeName) -> None:
+        """Destroy those through which a killed process has read a snapshot."""
+        for clones in zfs.list_snapshots(self._dataset(volume), self._reading(volume)).values():
+            for clone in clones:
+                if zfs.is_abandoned(self.host, clone.removeprefix(f"{self.parent}/")):
+                    zfs_streams.discard(self.host, clone)
 
     def _create(
         self, arguments: list[str], vmid: int, form: str, volume: VolumeName | None, what: str
