@@ -19,6 +19,7 @@ from quorate.guests.qemu.run import late_restart
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.sites import parking
 from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.sending.run import Sent, describe_guest, send_guest
 from quorate.sites.sending.selection import select_disks
 from quorate.sites.standby.copy import Copy, write_copy
@@ -101,7 +102,7 @@ def _release(guest: Guest, link: Link, served: int, sent: Sent) -> None:
         with (store := store_of(host, guest.vmid)).locked():
             is_same = all(store.equals(volid, sent.state) for volid in selected.values())
         if (
-            not is_same
+            not (is_same and KINDS[guest.kind].are_current(host, guest.vmid, selected.values(), sent.state))
             or sent.description.is_running
             or describe_guest(guest, file, link, selected) != sent.description
         ):

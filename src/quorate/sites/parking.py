@@ -24,6 +24,7 @@ from quorate.guests.qemu.state.saved_state import KEYS as SAVED_STATE
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.sites.description import DEFERRED
 from quorate.sites.errors import SiteError
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.sending.run import describe_guest
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import keep_unused
@@ -117,6 +118,7 @@ def unpark(guest: Guest, link: Link) -> Link:
             host.cfs, guest.vmid, link.id, lambda old: replace(old, point=0, is_torn=False)
         )
         copies.write_copy(config, link, None)
+        KINDS[guest.kind].reclaim(config)
         after_restore(host.cfs, guest.vmid)
         with config.opened(skiplock=True) as file:
             options = link.described["options"]

@@ -37,7 +37,7 @@ def stall(take):
         time.sleep(3600)
     return stalled
 
-for cut in (cuts._ImageCut, cuts._ThinCut):
+for cut in (cuts._ImageCut, cuts._DeviceCut):
     cut.take = stall(cut.take)
 run_job(Host(), "{}")
 """

@@ -9,6 +9,7 @@ from hypothesis import given, strategies as st
 
 from quorate.sites.sending.selection import number_disks
 from quorate.sites.sending.verification import PERIOD, SLICE, len_slices, locate, slice_due
+from quorate.storage.names import TREE_IMAGE, tree_image_id
 from quorate.storage.replicas import clusters
 
 KNOWN = {"1": ["scsi0", "s:a", 10], "2": ["scsi1", "s:b", 20]}
@@ -67,3 +68,19 @@ def test_guests_are_not_all_compared_at_the_same_time():
     links = (f"{number * PERIOD // 4:08x}" for number in range(4))
     days = range(0, PERIOD + 86_400, 86_400)
     assert len({tuple(slice_due({"a": 1}, now, link) for now in days) for link in links}) == 4
+
+
+@pytest.mark.parametrize(
+    ("volid", "image"),
+    [
+        ("zfs:subvol-200-disk-0", "zfs:vm-200-site-disk-0"),
+        ("zfs:basevol-100-disk-0/subvol-200-disk-1", "zfs:vm-200-site-disk-1"),
+        ("tree:200/subvol-200-disk-0.subvol", "tree:200/vm-200-site-disk-0.raw"),
+        ("zfs:vm-200-disk-0", None),
+        ("tree:200/vm-200-disk-0.raw", None),
+        ("tree:200/subvol-200-disk-0.raw", None),
+    ],
+)
+def test_only_a_directory_tree_is_sent_through_an_image(volid, image):
+    assert tree_image_id(volid) == (image or volid)
+    assert bool(TREE_IMAGE.search(tree_image_id(volid))) == bool(image)

@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from quorate.backup.restore_test.isolation import CONTAINER_KEYS
-from quorate.config.guest import is_true
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.sites.records import JOB
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc.config import catalog, options
 from quorate.guests.replication.container.cuts import can_cut, tracked
 from quorate.guests.replication.container.origins import read_origins
 from quorate.guests.replication.container.source import ContainerSource, Cutting
 from quorate.guests.replication.container.target import ContainerReplica
+from quorate.guests.replication.container.tree_images import TreeImage, attached_trees, recorded_images
+from quorate.guests.replication.container.tree_return import return_to_trees
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.sites.kinds.interface import COMMON_KEYS, Reading
-from quorate.storage.driver import Driver
+from quorate.storage.driver import Driver, Feature
 from quorate.storage.location import File
-from quorate.storage.names import VolumeName
+from quorate.storage.names import VolumeName, tree_image_id
 from quorate.storage.replicas.paths import SITE_STAGING, staging_paths
 from quorate.storage.replicas.record import job_of
+from quorate.storage.replicas.store import Store
 from quorate.storage.storages import Storages
 
 _KEYS: Final = re.compile(rf"{CONTAINER_KEYS.pattern}|{COMMON_KEYS}|hostname|unprivileged")
@@ -65,11 +69,23 @@ class ContainerKind:
         return not is_true(options.get("unprivileged"))
 
     def can_read(self, driver: Driver, volume: VolumeName) -> bool:
-        return can_cut(driver, volume)
+        is_tree = tree_image_id(volid := driver.volid(volume)) != volid
+        return Feature.SNAPSHOT in driver.features(volume) if is_tree else can_cut(driver, volume)
 
     def format_on(self, driver: Driver, key: str, size: int) -> str | None:
-        is_usable = "rootdir" in driver.storage.contents and driver.container_format(size) == "raw"
-        return "raw" if is_usable else None
+        """Also on ZFS: the other site sends blocks, and a takeover then has nothing to unpack."""
+        return "raw" if "rootdir" in driver.storage.contents and "raw" in driver.formats() else None
+
+    def provide(self, host: Host, file: GuestFile, volids: Collection[str]) -> None:
+        for image, tree in attached_trees(file.current.values).items():
+            if image in volids:
+                TreeImage(host, file.vmid or 0, tree).provide()
+
+    def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
+        return all(each.equals_tree(state) for each in recorded_images(host, vmid) if each.volid in volids)
+
+    def reclaim(self, config: ConfigStore) -> None:
+        return_to_trees(config)
 
     def source(self, host: Host, reading: Reading) -> ContainerSource:
         cutting = Cutting(
@@ -88,11 +104,21 @@ class ContainerKind:
         return read_origins(host.settings, vmid)
 
     def replica(self, host: Host, vmid: int) -> ContainerReplica:
-        return ContainerReplica(host, vmid)
+        return _Standby(host, vmid)
 
     def stop_tracking(self, host: Host, vmid: int, volids: Collection[str]) -> None:
+        for image in recorded_images(host, vmid):
+            image.snapshots().discard()
         for volid in volids:
             tracked(host, volid, SITE_STAGING).prune(lambda state: job_of(state) != JOB)
             if isinstance(location := Storages(host).location(volid), File):
                 for path in reversed(staging_paths(location.path.resolve(), SITE_STAGING)):
                     path.unlink(missing_ok=True)
+
+
+class _Standby(ContainerReplica):
+    def prepare(self, store: Store, state: str, volids: Collection[str], log: Callable[[str], None]) -> None:
+        super().prepare(store, state, volids, log)
+        for image in recorded_images(self._host, self._vmid):
+            if image.volid in volids:
+                image.leave()

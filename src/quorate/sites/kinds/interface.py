@@ -8,6 +8,7 @@ from typing import Final, Protocol
 from quorate.base.dataclass import dataclass
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.replication.bitmaps.sender import Source
 from quorate.guests.replication.container.target import ContainerReplica
 from quorate.node.host import Host
@@ -63,6 +64,15 @@ class GuestKind(Protocol):
 
     def format_on(self, driver: Driver, key: str, size: int) -> str | None:
         """Return the format of a standby's disk on a storage; None if that cannot hold it. No I/O."""
+
+    def provide(self, host: Host, file: GuestFile, volids: Collection[str]) -> None:
+        """Before a run, create or grow those of the selected volumes that only stand for the guest's."""
+
+    def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
+        """Return False if what such a volume stands for may have changed since it got the state."""
+
+    def reclaim(self, config: ConfigStore) -> None:
+        """When a guest returns, give it the volumes back for which those have stood. Repeatable."""
 
     def source(self, host: Host, reading: Reading) -> Source: ...
 

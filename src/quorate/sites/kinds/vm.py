@@ -7,9 +7,10 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from quorate.backup.restore_test.isolation import VM_KEYS
-from quorate.config.guest import DRIVES
+from quorate.config.guest import DRIVES, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.sites.records import JOB
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.qemu.config.drives import CLOUD_INIT, DISKS
 from quorate.guests.qemu.config.validation import value_problems
 from quorate.guests.qemu.disk_view.locks import Purpose
@@ -90,6 +91,15 @@ class VmKind:
             return None
         traits = traits_of(driver.storage.kind)
         return "qcow2" if key != tpm.KEY and traits.has_files and not traits.sends_snapshots else "raw"
+
+    def provide(self, host: Host, file: GuestFile, volids: Collection[str]) -> None:
+        """A VM's disks are sent themselves."""
+
+    def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
+        return True
+
+    def reclaim(self, config: ConfigStore) -> None:
+        """See `provide`."""
 
     def source(self, host: Host, reading: Reading) -> VmSource:
         source = VmSource(

@@ -201,6 +201,7 @@ def _prepare(guest: Guest, link: Link) -> _Prepared:
     with _settled_config(guest) as file:
         selected = select_disks(Storages(host), guest.kind, file, host.node)
         claim_shared(host, vmid, selected.values())
+    KINDS[guest.kind].provide(host, file, selected.values())
     with (store := store_of(host, vmid)).locked():
         sizes = {volid: store.size(volid) for volid in selected.values()}
     named = {entry.volume for entry in entries(file.current.values)}

@@ -11,11 +11,12 @@ from quorate.guests.core.replicas.entries import entries
 from quorate.sites.description import MAX_DISKS
 from quorate.sites.errors import SiteError
 from quorate.sites.kinds.table import KINDS
+from quorate.storage.names import tree_image_id
 from quorate.storage.storages import Storages
 
 
 def select_disks(storages: Storages, kind: str, file: GuestFile, node: str) -> dict[str, str]:
-    """Return the volumes by key. Raises SiteError, StorageError."""
+    """Return the volumes by key; for a directory tree, its image. Raises SiteError, StorageError."""
     if is_true(file.current.values.get("template")):
         raise SiteError("it is a template")
     selected = {}
@@ -31,10 +32,10 @@ def select_disks(storages: Storages, kind: str, file: GuestFile, node: str) -> d
             raise SiteError(f"'{key}' is the volume '{volid}', which is not the guest's own: {advice}")
         if not KINDS[kind].can_read(driver, volume):
             raise SiteError(
-                f"'{volid}' cannot be read at one moment while the container runs: move it to LVM-thin or to"
-                f" a storage with files, or leave it out with the option replicate=0 of '{key}'"
+                f"'{volid}' cannot be read at one moment while the container runs: move it to an image file"
+                f" or to a storage with snapshots, or leave it out with the option replicate=0 of '{key}'"
             )
-        selected[key] = volid
+        selected[key] = tree_image_id(volid)
     for key in (key for key in KINDS[kind].required_keys if key not in selected):
         raise SiteError(f"its '{key}' is left out")
     if not selected:

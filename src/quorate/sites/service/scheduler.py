@@ -25,6 +25,7 @@ from quorate.sites.sending.run import send_guest
 from quorate.sites.sending.verification import slice_due
 from quorate.sites.service.board import Board
 from quorate.sites.service.children import Children
+from quorate.storage.names import TREE_IMAGE
 from quorate.storage.replicas.survey import Survey
 from quorate.storage.storages import Storages
 
@@ -37,6 +38,8 @@ STOPPED_FACTOR: Final = 4
 """A stopped guest is checked this much less often: that may run its storage's tools."""
 FREEZE_FACTOR: Final = 20
 """A container is frozen for at most one part in so many."""
+SCAN_FACTOR: Final = 4
+"""A run that lists all files of a dataset is followed by a pause this much longer, within ``max-loss``."""
 MAX_RUNS: Final = 24
 MAX_FRESH_RUNS: Final = 6
 """A run that has taken `LONG_SECONDS` makes room for another, so that a first copy starves no guest."""
@@ -157,7 +160,7 @@ class _Scheduler:
                     store, volumes = survey.store(vmid), last["sizes"]
                     if last["state"] in unchanged_states(
                         host, vmid, JOB, volumes, store, counts.get(vmid), path_of_volume
-                    ):
+                    ) and KINDS[sender.kind].are_current(host, vmid, volumes, last["state"]):
                         sender.is_due, confirmed[sender.link.id] = False, {"time": time}
         self._board.post("sent", confirmed)
 
@@ -219,11 +222,10 @@ class _Scheduler:
         time = self._host.clock.now()
         if "state" in result:
             sender.last, sender.succeeded, sender.verified = result, time, result["verified"]
-            sender.failures, sender.is_due, sender.not_before = (
-                0,
-                False,
-                now + FREEZE_FACTOR * result["freeze"],
-            )
+            pause = FREEZE_FACTOR * result["freeze"]
+            if any(map(TREE_IMAGE.search, result["sizes"])):
+                pause = max(pause, min(SCAN_FACTOR * (now - sender.began), sender.link.max_loss / 4))
+            sender.failures, sender.is_due, sender.not_before = 0, False, now + pause
             entry |= {"state": result["state"], "time": result["time"], "error": "", "failed": 0}
             if result["repaired"]:
                 self._host.out.warning(f"the standby of guest {vmid} differed in {result['repaired']} bytes")

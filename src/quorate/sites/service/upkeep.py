@@ -14,7 +14,9 @@ from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.sites.runs import excluding_site_runs
 from quorate.guests.core.start_check import Purpose
+from quorate.guests.core.volumes.deletion import all_references
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
+from quorate.guests.replication.container.tree_images import TreeImage, recorded_images
 from quorate.guests.start.remote import check_on
 from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
@@ -56,6 +58,10 @@ def run_upkeep(host: Host, board: Board, *, checks_starts: bool) -> None:
     for link_id in recorded_links(host.cfs):
         with _logging(host, "delete old recovery points"):
             _expire_points(host, link_id, links)
+    for image in recorded_images(host):
+        with _between_runs(host, image.vmid, "delete an unneeded image of guest") as is_free:
+            if is_free:
+                _free_if_unneeded(host, image)
     with _logging(host, "clean up after a rehearsal"):
         rehearsal.clean_up_if_idle(host)
 
@@ -125,6 +131,25 @@ def _expire_points(host: Host, link_id: str, links: Mapping[int, Link]) -> None:
                 (guest := load_guest(host, found.vmid)).config.opened(),
             ):
                 points.delete(guest, link_id, lambda point: point.taken < limit)
+
+
+def _free_if_unneeded(host: Host, image: TreeImage) -> None:
+    """Delete an image that no run, standby or recovery point of this node needs."""
+    cfs, vmid = host.cfs, image.vmid
+    guest, link = cfs.guests_fresh().get(vmid), records.read_link(cfs, vmid, fresh=True)
+    if guest is not None and guest.node == host.node and link is not None:
+        is_linked = image.volid in link.volumes().values() or not link.has_copy
+        if is_linked and (link.is_sending or not link.is_active):
+            return
+    points = (
+        point for name in recorded_links(cfs) if (found := read_points(cfs, name)) for point in found.points
+    )
+    if any(point.node == host.node and image.volid in point.copy.volumes.values() for point in points):
+        return
+    if not all_references(host, image.volid):
+        if image.volid.partition(":")[0] in Storages(host).definitions():
+            Storages(host).free(image.volid)
+        image.forget()
 
 
 @contextmanager

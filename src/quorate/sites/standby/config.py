@@ -17,6 +17,7 @@ from quorate.schema.properties import properties
 from quorate.sites.description import DEFERRED, Description, disk_options
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.kinds.vm import CLOUD_INIT_DRIVE
+from quorate.storage.names import tree_image_id
 
 
 def apply_options(
@@ -43,7 +44,9 @@ def apply_disks(
     """Attach ``volumes`` (by number). Other ``known`` ones, and disks in their way, become unused."""
     values, wanted = file.current.values, {disk.key: volumes[number] for number, disk in new.disks.items()}
     present = {key: volid for key, value in values.items() if (volid := _disk_of(key, value))}
-    local = {volid: disk_options(values[key], portable=False) for key, volid in present.items()}
+    local = {
+        tree_image_id(volid): disk_options(values[key], portable=False) for key, volid in present.items()
+    }
     for key, volid in present.items():
         if key in UNUSED:
             if volid in wanted.values():

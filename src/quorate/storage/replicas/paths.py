@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.storage.replicas.record import RECORD
+from quorate.storage.volumes import SUBVOLUME_IMAGE
 
 DURABLE: Final = "/var/lib/pve-manager/replicas"
 """One directory per VM, with its record and journal."""
@@ -36,6 +37,8 @@ def is_tracked(settings: Settings, vmid: int) -> bool:
 
 def staging_paths(image: Path, label: str) -> tuple[Path, Path]:
     """Return the staging copy of a container's image, and its record. No storage lists them as volumes."""
+    if image.name == SUBVOLUME_IMAGE and not image.parent.name.isdecimal():
+        image = image.parent.with_name(f"{image.parent.name}.raw")  # not in the subvolume's snapshots
     return image.with_name(f".{image.name}.{label}"), image.with_name(f".{image.name}.{label}.json")
 
 

@@ -10,7 +10,7 @@ from quorate.guests.core.volumes.deletion import all_references
 from quorate.guests.core.volumes.ownership import older_finder, record_rescanned
 from quorate.node.host import Host
 from quorate.storage.driver import Volume
-from quorate.storage.names import LOST_COPY, POINT_COPY, StorageError
+from quorate.storage.names import LOST_COPY, POINT_COPY, TREE_IMAGE, StorageError
 from quorate.storage.places import Places
 from quorate.storage.storages import Storages
 
@@ -34,7 +34,7 @@ def unreferenced_volumes(
             host.out.warning(str(err))
             continue
         for volid in sorted(str(entry["volid"]) for entry in entries if fits(entry)):
-            is_kept = LOST_COPY.search(volid) or POINT_COPY.search(volid)
+            is_kept = LOST_COPY.search(volid) or POINT_COPY.search(volid) or TREE_IMAGE.search(volid)
             if volid in named or is_kept or Places(host, found).matching(volid):
                 continue
             if (older := find_older(volid)) and older.guest:

@@ -69,10 +69,10 @@ def check(device: Path, what: str, *, force: bool, repair_all: bool = False) -> 
     return run_tool(["e2fsck", *flags, "--", str(device)], what, timeout=None, accept=_FSCK_CORRECTED).stdout
 
 
-def grow(device: Path, what: str) -> None:
-    """Grow the file system to the size of its device; it must be mounted here or freshly checked."""
+def grow(device: Path, what: str, *, is_checked: bool = True) -> None:
+    """Grow an unmounted file system to the size of its device. It must be checked, or known to be clean."""
     require_ext4(device, what)
-    run_tool(["resize2fs", "--", str(device)], what, timeout=None)
+    run_tool(["resize2fs", *["-f"] * (not is_checked), "--", str(device)], what, timeout=None)
 
 
 def require_ext4(device: Path, what: str) -> None:

@@ -7,6 +7,7 @@ put another such file in its place. No program can keep the inode number and the
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -20,18 +21,30 @@ LARGE_FILE: Final = 32 << 20
 CLOCK_SLACK: Final = 1_000_000_000
 """Nanoseconds; two changes this close together can get the same ctime."""
 
+_INODE_SPACE: Final = 16 << 10
+"""A new ext4 has one inode for this many bytes."""
 _CHANGED_MEANWHILE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 @dataclass(slots=True)
 class TreeState:
-    """The regular files of a tree before a copy, as hashes: about 100 bytes for each."""
+    """The regular files of a tree before a copy, as hashes that can be stored: about 100 bytes for each."""
 
     started: int
     finished: int = 0
     """When that copy ended, in nanoseconds of Unix time like ``started``."""
     versions: set[int] = field(default_factory=set)
     large: set[int] = field(default_factory=set)
+    allocated: int = 0
+    """Bytes that the files take here."""
+    largest: int = 0
+    """Bytes that they can take elsewhere, without compression and holes."""
+
+    def common(self, other: TreeState) -> TreeState:
+        """Return the state of the files that are the same in both."""
+        return TreeState(
+            self.started, self.finished, self.versions & other.versions, self.large & other.large
+        )
 
 
 @dataclass(slots=True)
@@ -44,16 +57,21 @@ class Changes:
     """Their size and mtime may be those of the copy."""
 
 
-def scan(root: int, before: TreeState | None, on_directory: Callable[[], None]) -> tuple[TreeState, Changes]:
+def scan(
+    root: int, before: TreeState | None, on_directory: Callable[[], None], taken: int = 0
+) -> tuple[TreeState, Changes]:
     """Return the state of the tree below the open directory ``root``, and its changes since ``before``.
 
     Flush the file system between the scan and the copy: a write through a memory mapping updates the ctime
-    only if its page was clean.
+    only if its page was clean. ``taken``: for a snapshot, a time before it, like `TreeState.started`.
     """
-    state, changes = TreeState(time.time_ns()), Changes()
+    state, changes = TreeState(taken or time.time_ns()), Changes()
     for path, status in _files(b"/proc/self/fd/%d/" % root, on_directory):
-        identity = hash((path, status.st_ino))
-        version = hash((identity, status.st_ctime_ns))
+        digest = hashlib.blake2b(b"%d %s" % (status.st_ino, path), digest_size=8).digest()
+        identity = int.from_bytes(digest, signed=True)
+        version = identity ^ (status.st_ctime_ns % (1 << 63))
+        state.allocated += status.st_blocks * 512
+        state.largest += max(status.st_size, _INODE_SPACE)
         is_large = status.st_size >= LARGE_FILE and status.st_nlink == 1
         if is_large:
             state.large.add(identity)

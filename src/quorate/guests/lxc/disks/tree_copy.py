@@ -44,7 +44,7 @@ _OPTIONS: Final = (
 _LISTED: Final = ("--files-from=-", "--from0", "--ignore-times", "--ignore-missing-args")
 _PARTIAL, _VANISHED = 23, 24
 _LASTING: Final = re.compile(
-    r"(?m)^.*(?:not supported|not permitted|Permission denied|Input/output error).*$"
+    r"(?m)^.*(?:not supported|not permitted|Permission denied|Input/output error|No space left).*$"
 )
 _TAIL: Final = 4096
 
@@ -93,13 +93,29 @@ class TreeCopy:
                 state, changes = tree_changes.scan(source.fd, self._state, self._check_interrupt)
                 if is_live:
                     flush(source)
-                for paths, mode in ((changes.in_place, ("--inplace",)), (changes.hidden, ())):
-                    if paths:
-                        sent += self._rsync(box, (*_LISTED, *mode), paths, is_live)
+                sent += self._copy_listed(box, changes, ("--inplace",), is_live)
             sent += self._rsync(box, ("--delete",), [], is_live)
         if state is not None:
             state.finished, self._state = time.time_ns(), state
         return sent
+
+    def update(self, box: Sandbox, changes: tree_changes.Changes | None, *, deletes_first: bool) -> None:
+        """Like `copy`, for a source at rest whose ``changes`` the caller has found; None compares all data.
+
+        Of a large file, only the blocks that differ are written. ``deletes_first``: to make room.
+        """
+        with volumes.failing():
+            if deletes_first:
+                self._rsync(box, ("--delete", "--existing", "--ignore-existing"), [], False)
+            if changes is not None:
+                self._copy_listed(box, changes, ("--inplace", "--no-whole-file"), False)
+            self._rsync(box, ("--delete", *["--checksum"] * (changes is None)), [], False)
+
+    def _copy_listed(
+        self, box: Sandbox, changes: tree_changes.Changes, in_place: Sequence[str], is_live: bool
+    ) -> int:
+        lists = ((changes.in_place, in_place), (changes.hidden, ()))
+        return sum(self._rsync(box, (*_LISTED, *mode), paths, is_live) for paths, mode in lists if paths)
 
     def _rsync(self, box: Sandbox, options: Sequence[str], paths: list[bytes], is_live: bool) -> int:
         what = f"unable to copy the files of {self._label}"

@@ -1,4 +1,4 @@
-"""Holds one volume of a container at one moment: in a thin snapshot, or in the staging copy of an image.
+"""Holds one volume of a container at one moment: in a snapshot, or in the staging copy of an image file.
 
 Everything raises StorageError or OSError.
 """
@@ -15,9 +15,9 @@ from typing import Final, Protocol
 from quorate.base.dataclass import dataclass
 from quorate.guests.core.replicas.errors import BusyError
 from quorate.node.host import Host
-from quorate.storage.backends.lvm.thin import LvmThinDriver
-from quorate.storage.driver import REPLICATION_PREFIX, Driver
-from quorate.storage.location import File, filename
+from quorate.storage.backends.block import BlockDriver
+from quorate.storage.driver import REPLICATION_PREFIX, Driver, Feature
+from quorate.storage.location import File
 from quorate.storage.names import StorageError, VolumeMissingError, VolumeName, parse_volume_id
 from quorate.storage.replicas import clusters, ext4
 from quorate.storage.replicas.clusters import CLUSTER, Ranges
@@ -107,17 +107,17 @@ def tracked(host: Host, volid: str, label: str = LOCAL_STAGING) -> Tracked:
     storage, name = parse_volume_id(volid)
     driver = Storages(host).driver(storage)
     driver.activate()
-    if isinstance(driver, LvmThinDriver):
-        return _ThinVolume(driver, driver.parse_name(name))
+    if isinstance(driver, BlockDriver) and can_cut(driver, driver.parse_name(name)):
+        return _Device(driver, driver.parse_name(name))
     if not isinstance(location := driver.location(volume := driver.parse_name(name)), File):
-        raise StorageError(f"volume '{volid}' is neither a thin volume nor an image file")
+        raise StorageError(f"volume '{volid}' is neither a device nor an image file")
     return _ImageFile(driver, volume, location.path.resolve(), label)
 
 
 def can_cut(driver: Driver, volume: VolumeName) -> bool:
     """Return whether `tracked` can hold a volume. No I/O."""
-    is_image = isinstance(driver, LvmThinDriver) or traits_of(driver.storage.kind).has_files
-    return is_image and volume.format == "raw" and not volume.is_base
+    is_held = Feature.SNAPSHOT in driver.features(volume) or traits_of(driver.storage.kind).has_files
+    return is_held and volume.format == "raw" and not volume.is_base
 
 
 def discard_cuts(host: Host, volids: Iterable[str], log: Callable[[str], None]) -> None:
@@ -129,11 +129,15 @@ def discard_cuts(host: Host, volids: Iterable[str], log: Callable[[str], None]) 
             log(f"a replication snapshot or staging copy of '{volid}' may remain: {err}")
 
 
-class _ThinVolume:
+def snapshot_name(state: str) -> str:
+    return f"{REPLICATION_PREFIX}{state}__"
+
+
+class StateSnapshots:
     """Each state is a read-only snapshot that has the state's random name."""
 
-    def __init__(self, driver: LvmThinDriver, volume: VolumeName) -> None:
-        self.driver, self.volume = driver, volume
+    def __init__(self, driver: Driver, volume: VolumeName) -> None:
+        self._driver, self.volume = driver, volume
         self._states: list[str] = []
         with suppress(VolumeMissingError):
             matches = map(_SNAPSHOT.fullmatch, driver.list_snapshots(volume))
@@ -143,54 +147,64 @@ class _ThinVolume:
         return [*self._states]
 
     def add(self, state: str) -> None:
-        self.driver.create_snapshot(self.volume, _snapshot_name(state))
+        self._driver.create_snapshot(self.volume, snapshot_name(state))
         self._states.append(state)
 
     def prune(self, keep: Callable[[str], bool]) -> None:
         for state in self.states():
             if not keep(state):
-                self.driver.delete_snapshot(self.volume, _snapshot_name(state))
+                self._driver.delete_snapshot(self.volume, snapshot_name(state))
                 self._states.remove(state)
 
     def discard(self) -> None:
         self.prune(lambda _: False)
 
     @contextmanager
-    def cutting(self, request: Request) -> Iterator[Cut]:
+    def dropping_on_error(self, state: str) -> Iterator[None]:
         try:
-            with ExitStack() as stack:
-                yield _ThinCut(self, request, stack)
+            yield
         except BaseException:
             with suppress(StorageError):  # the next run tries again
-                self.prune(lambda state: state != request.state)
+                self.prune(lambda other: other != state)
             raise
 
 
-class _ThinCut:
+class _Device(StateSnapshots):
+    def __init__(self, driver: BlockDriver, volume: VolumeName) -> None:
+        super().__init__(driver, volume)
+        self.driver = driver
+
+    @contextmanager
+    def cutting(self, request: Request) -> Iterator[Cut]:
+        with self.dropping_on_error(request.state), ExitStack() as stack:
+            yield _DeviceCut(self, request, stack)
+
+
+class _DeviceCut:
     copies_ahead = False
 
-    def __init__(self, thin: _ThinVolume, request: Request, stack: ExitStack) -> None:
-        self._thin, self._request, self._stack = thin, request, stack
+    def __init__(self, device: _Device, request: Request, stack: ExitStack) -> None:
+        self._device, self._request, self._stack = device, request, stack
 
     def copy_ahead(self, moment: Moment) -> None:
         """A snapshot copies nothing."""
 
     def take(self, moment: Moment) -> None:
         if not self._request.is_mounted:
-            self._thin.driver.flush(self._thin.volume)
-        self._thin.add(self._request.state)
+            self._device.driver.flush(self._device.volume)
+        self._device.add(self._request.state)
 
     def view(self, moment: Moment) -> RawView:
-        driver, volume, request = self._thin.driver, self._thin.volume, self._request
-        name, changes = _snapshot_name(request.state), {}
-        location = self._stack.enter_context(driver.activated(volume, name))
-        device = self._stack.enter_context(open_raw(Path(filename(location))))
+        driver, volume, request = self._device.driver, self._device.volume, self._request
+        name, changes = snapshot_name(request.state), {}
+        path = self._stack.enter_context(driver.opened_snapshot(volume, name))
+        device = self._stack.enter_context(open_raw(path))
         if device.size() != request.size:
             raise BusyError(f"volume '{driver.volid(volume)}' was resized during the run")
-        for state in self._thin.states():
+        for state in self._device.states():
             if state != request.state and job_of(state) == job_of(request.state):
                 try:
-                    changes[state] = driver.changed_ranges(volume, _snapshot_name(state), name)
+                    changes[state] = driver.changed_ranges(volume, snapshot_name(state), name)
                 except StorageError as err:
                     request.log(f"the changes of '{driver.volid(volume)}' are unknown: {err}")
         return RawView(device, request, changes, lambda: driver.data_ranges(volume, name, request.size))
@@ -279,7 +293,3 @@ class _ImageCut:
             raise StorageError(text) from err
         if reason is not None and is_live == self.copies_ahead:  # a log can block, so never while frozen
             request.log(f"reading all of '{image.volid}': {reason}")
-
-
-def _snapshot_name(state: str) -> str:
-    return f"{REPLICATION_PREFIX}{state}__"

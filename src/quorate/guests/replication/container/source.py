@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -22,6 +23,8 @@ from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps.sender import View
 from quorate.guests.replication.container.cuts import Request, tracked
 from quorate.guests.replication.container.quiet import CLOCK_TICK, note_marks
+from quorate.guests.replication.container.tree_cuts import TrackedTree
+from quorate.guests.replication.container.tree_images import attached_trees
 from quorate.node.host import Host
 from quorate.storage.replicas.record import Entry, job_of
 from quorate.storage.replicas.staging import Moment
@@ -53,9 +56,14 @@ class ContainerSource:
         """``progress``: told of bytes read."""
         self._host, self._run, self._report = host, run, progress
         self._config, self._store = ConfigStore(host, run.vmid, "lxc"), store_of(host, run.vmid)
-        self._volumes = {volid: tracked(host, volid, run.staging) for volid in run.volumes}
-        self._sizes: dict[str, int] = {}
+        waiting = replace(host, clock=replace(host.clock, sleep=self._sleep))
         self._deadline: float | None = None
+        self._volumes = {volid: tracked(waiting, volid, run.staging) for volid in run.volumes}
+        trees = attached_trees(self._config.read().current.values)
+        self._images = [volid for volid in run.volumes if volid in trees]
+        for volid in self._images:
+            self._volumes[volid] = TrackedTree(waiting, run.vmid, trees[volid], self._volumes[volid])
+        self._sizes: dict[str, int] = {}
 
     def sizes(self) -> Mapping[str, int]:
         with self._store.locked():
@@ -74,7 +82,7 @@ class ContainerSource:
     def cut(self, state: str) -> Iterator[Mapping[str, View]]:
         run = self._run
         with self._locked() as mounted:
-            idle = [volid for volid in self._volumes if volid not in mounted]
+            idle = [volid for volid in self._volumes if volid not in (*mounted, *self._images)]
             compare = self._begin(state, idle) or run.compare
         request = partial(Request, state=state, compare=compare, log=run.log, progress=self._progress)
         with ExitStack() as stack:
@@ -92,10 +100,10 @@ class ContainerSource:
             moment = Moment.now()
             for volid in idle:
                 cuts[volid].take(moment)
-            if mounted:
+            if mounted or self._images:
                 with self._frozen(mounted):
                     tick_end = self._host.clock.monotonic() + CLOCK_TICK
-                    for volid in mounted:
+                    for volid in (*mounted, *self._images):
                         cuts[volid].take(moment)
                     self._host.clock.sleep(max(0.0, tick_end - self._host.clock.monotonic()))
             run.note_freeze(0.0)  # the result for a stopped container
@@ -160,6 +168,11 @@ class ContainerSource:
                 yield moment
             finally:
                 self._deadline = None
+
+    def _sleep(self, seconds: float) -> None:
+        """While a storage's tool works, the target must not take the silence for a failure."""
+        self._progress(0)
+        self._host.clock.sleep(seconds)
 
     def _progress(self, length: int) -> None:
         """A frozen container must not wait for the network, so nothing is reported meanwhile."""

@@ -13,6 +13,7 @@ from quorate.guests.core.replicas.snapshots.model import (
     Snapshots,
     Volumes,
     common_base,
+    is_of_a_job,
     of_job,
     snapshot_name,
     stale_snapshots,
@@ -182,7 +183,7 @@ class _Run:
                 name
                 for name in local
                 if name in self._request.guest_snapshots
-                or (name.startswith(REPLICATION_PREFIX) and not of_job(self._request.job, [name]))
+                or (is_of_a_job(name) and not of_job(self._request.job, [name]))
                 if name not in there or there[name].id != local[name].id
             ] + names
         sent = local if self._local.is_linear(volume) else names

@@ -26,6 +26,7 @@ from quorate.storage.names import (
     VolumeName,
     parse_name,
 )
+from quorate.storage.replicas.paths import remove_staging
 from quorate.storage.transfer.flushing import flush_directory, flush_tree
 from quorate.storage.volumes import SUBVOLUME_IMAGE as IMAGE
 
@@ -103,6 +104,7 @@ class BtrfsVolumes(DirectoryDriver):
             existed = path.exists()
             for each in (path, *self._snapshot_paths(volume)):
                 check_no_inner_mounts(self.volid(volume), each)
+            self._remove_staging(volume)
             # Snapshots first: if this is interrupted, the volume is still listed and can be deleted again
             subvolumes.delete(self._snapshot_paths(volume), what)
             subvolumes.delete_nested(path, what)
@@ -123,6 +125,7 @@ class BtrfsVolumes(DirectoryDriver):
             if self._snapshot_paths(volume):
                 raise StorageError(f"{what}: it has snapshots, delete them first")
             old = self._existing(volume)
+            self._remove_staging(volume)
             self._publish(old, new)
             flush_directory(old.parent)
             with suppress(OSError):  # the former owner has other volumes
@@ -234,6 +237,7 @@ class BtrfsVolumes(DirectoryDriver):
         self._check_closed(volume, what)
         old, new = self._subvolume(volume), self._subvolume(base)
         with _failing(what):
+            self._remove_staging(volume)
             with self.lock():
                 if not new.exists():
                     subvolumes.rename(self._existing(volume), new)
@@ -269,6 +273,10 @@ class BtrfsVolumes(DirectoryDriver):
             subvolumes.snapshot(self._existing(volume), staging / "new", what, read_only=False)
             with self.lock():
                 self._publish(staging / "new", new)
+
+    def _remove_staging(self, volume: VolumeName) -> None:
+        if volume.format == "raw":
+            remove_staging(self._subvolume(volume) / IMAGE)
 
     def _create_empty(self, staging: Path, form: str, what: str) -> Path:
         """Create ``staging/new``; return its empty image file, or itself for a container's tree."""

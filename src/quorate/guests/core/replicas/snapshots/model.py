@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from quorate.config.sites.records import JOB as SITE_JOB
+
 REPLICATION_PREFIX: Final = "__replicate_"
 LOST_PREFIX: Final = "__lost_"
 KEPT_PREFIX: Final = "__kept_"
@@ -57,6 +59,11 @@ def of_job(job: str, names: Collection[str]) -> list[str]:
     return [name for name in names if name.startswith(f"{REPLICATION_PREFIX}{job}_")]
 
 
+def is_of_a_job(name: str) -> bool:
+    """Those of a run to another site have the same prefix, but last only seconds."""
+    return name.startswith(REPLICATION_PREFIX) and not name.startswith(f"{REPLICATION_PREFIX}{SITE_JOB}.")
+
+
 def time_of(name: str) -> int:
     """Return the time in the name of a replication snapshot; 0 if it has none."""
     text = name.removesuffix("__").rpartition("_")[2]
@@ -76,5 +83,5 @@ def common_base(
 ) -> str | None:
     """Return the first of ``preferred`` that both sides have, else their newest common snapshot."""
     common = [name for name, snapshot in local.items() if name in remote and remote[name].id == snapshot.id]
-    usable = [name for name in common if name in guest_snapshots or name.startswith(REPLICATION_PREFIX)]
+    usable = [name for name in common if name in guest_snapshots or is_of_a_job(name)]
     return next((name for name in preferred if name in common), usable[-1] if usable else None)
