@@ -70,6 +70,8 @@ def absorb(host: Host, vmid: int, link: Link, theirs: Report, view: PeerView) ->
             return replace(new, is_sending=True, should_start=view.should_start, problem="")
         if old.ownership.role is Role.ARRIVING and new.ownership.role is Role.STANDBY:
             return replace(new, problem=f"the other site refuses: {view.problem or 'try again'}")
+        if new.ownership.request not in (0, old.ownership.request):
+            return replace(new, is_live=view.is_live)
         return new
 
     if ownership.observe(link.ownership, theirs) == link.ownership:
@@ -104,6 +106,7 @@ def _view(vmid: int, link: Link, node: str, statuses: Mapping[str, NodeStatus], 
     standby = status.standbys.get(link.id, {})
     return replace(
         view,
+        is_live=link.is_live and link.ownership.role is Role.ARRIVING,
         problem=standby.get("problem", ""),
         state=standby.get("state", ""),
         age=age(copy_time(statuses, node, link.id), 60),

@@ -1,26 +1,30 @@
-"""The owner's half of a planned move: replicate, shut down, replicate again, release."""
+"""The owner's half of a planned move: replicate, shut down, replicate again, release.
+
+A live move pauses the guest instead; see `live.departure`.
+"""
 
 from __future__ import annotations
 
 import secrets
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.cfs.sites import store as records
 from quorate.config.sites import ownership
-from quorate.config.sites.records import Link, Site
+from quorate.config.sites.records import MIGRATING, Link, Site
 from quorate.guests.core.errors import ShutdownPendingError
 from quorate.guests.core.guest import Guest
-from quorate.guests.core.replicas.errors import BusyError
 from quorate.guests.core.sites.runs import interrupt_site_run
 from quorate.guests.core.startup import planned_shutdown_limit
 from quorate.guests.migration import late_stop
 from quorate.guests.qemu.run import late_restart
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.sites import parking
-from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
+from quorate.sites.errors import FAILURES, SiteError, one_line
 from quorate.sites.kinds.table import KINDS
-from quorate.sites.sending.run import Sent, describe_guest, send_guest
+from quorate.sites.live import departure
+from quorate.sites.sending.run import Sent, describe_guest, send_patiently
 from quorate.sites.sending.selection import select_disks
 from quorate.sites.standby.copy import Copy, write_copy
 from quorate.storage.storages import Storages
@@ -28,8 +32,6 @@ from quorate.storage.storages import Storages
 SHORT_RUN_SECONDS: Final = 5.0
 MAX_ROUNDS: Final = 5
 """Runs before the shutdown, until one is short: the guest is down for as long as the next one takes."""
-ATTEMPTS: Final = 10
-RETRY_SECONDS: Final = 1.0
 _RESTART_IF_LATE: Final = {"qemu": late_restart.request, "lxc": late_stop.watch}
 
 
@@ -40,27 +42,44 @@ def hand_over(guest: Guest, link: Link) -> None:
         if (site := records.site_of(host.cfs, link)) is None or not link.is_sending:
             raise SiteError("it does not send the guest")
         interrupt_site_run(host, guest.vmid)
+        if link.phase == MIGRATING:
+            raise SiteError("the move was interrupted: try again")
         if link.phase == "active":
             guest.config.check_lock(guest.config.read())
-            _catch_up(guest, site, link)
+            has_caught_up = _catch_up(guest, site, link)
+            if link.is_live and not guest.is_stopped():
+                if guest.kind != "qemu":
+                    raise SiteError("only a VM can move while it runs")
+                if not has_caught_up:
+                    raise SiteError("it writes to its disks faster than the link carries it: try again later")
+                departure.move(guest, site, link, partial(_grant, guest, link, served))
+                return
         link = _halt(guest, link, served)
-        _release(guest, link, served, _send(guest, site, link))
+        _release(guest, link, served, send_patiently(host, guest.vmid, site, link))
     except FAILURES as err:
         host.out.line(f"guest {guest.vmid} stays at this site: {(problem := one_line(err))}")
 
         def declined(old: Link) -> Link:
-            return replace(old, ownership=ownership.decline(old.ownership, served), problem=problem)
+            has_powered_off = link.phase != old.phase == MIGRATING and guest.is_stopped()
+            return replace(
+                old,
+                ownership=ownership.decline(old.ownership, served),
+                should_start=old.should_start and not has_powered_off,
+                problem=problem,
+            )
 
         records.change_link(host.cfs, guest.vmid, link.id, declined)
 
 
-def _catch_up(guest: Guest, site: Site, link: Link) -> None:
+def _catch_up(guest: Guest, site: Site, link: Link) -> bool:
+    """Return whether the runs have become short."""
     clock = guest.config.host.clock
     for _ in range(MAX_ROUNDS):
         began = clock.monotonic()
-        _send(guest, site, link)
+        send_patiently(guest.config.host, guest.vmid, site, link)
         if guest.is_stopped() or clock.monotonic() - began < SHORT_RUN_SECONDS:
-            return
+            return True
+    return False
 
 
 def _halt(guest: Guest, link: Link, served: int) -> Link:
@@ -84,16 +103,6 @@ def _halt(guest: Guest, link: Link, served: int) -> Link:
     return link
 
 
-def _send(guest: Guest, site: Site, link: Link) -> Sent:
-    host = guest.config.host
-    for _ in range(ATTEMPTS - 1):
-        try:
-            return send_guest(host, guest.vmid, site, link)
-        except (BusyError, RunInterruptedError):
-            host.clock.sleep(RETRY_SECONDS)
-    return send_guest(host, guest.vmid, site, link)
-
-
 def _release(guest: Guest, link: Link, served: int, sent: Sent) -> None:
     host = guest.config.host
     with guest.config.opened() as file:
@@ -107,17 +116,19 @@ def _release(guest: Guest, link: Link, served: int, sent: Sent) -> None:
             or describe_guest(guest, file, link, selected) != sent.description
         ):
             raise SiteError("the guest was changed during its last run: try again")
-        link = parking.lock_config(guest, link, file)
-        volumes = {number: link.volumes()[number] for number in sent.description.disks}
-        write_copy(
-            guest.config,
-            link,
-            Copy(
-                state=sent.state, time=sent.time, description=sent.description, volumes=volumes, is_own=True
-            ),
-        )
+        parking.lock_config(guest, link, file)
+    _grant(guest, link, served, sent)
+
+
+def _grant(guest: Guest, link: Link, served: int, sent: Sent) -> Link:
+    """The guest cannot run any more, and the other site has committed ``sent``."""
+    cfs = guest.config.host.cfs
+    known = (records.read_link(cfs, guest.vmid, fresh=True) or link).volumes()
+    volumes = {number: known[number] for number in sent.description.disks}
+    copy = Copy(state=sent.state, time=sent.time, description=sent.description, volumes=volumes, is_own=True)
+    write_copy(guest.config, link, copy)
 
     def released(old: Link) -> Link:
         return replace(old, ownership=ownership.release(old.ownership, served, secrets.token_hex(16)))
 
-    records.change_link(host.cfs, guest.vmid, link.id, released)
+    return records.change_link(cfs, guest.vmid, link.id, released)

@@ -37,6 +37,8 @@ class PeerView:
     is_sending: bool = False
     should_start: bool = False
     """With a grant: the guest was running."""
+    is_live: bool = False
+    """With a request: it is for the running guest."""
     max_loss: int = DEFAULT_MAX_LOSS
     problem: str = ""
     state: str = ""

@@ -16,7 +16,8 @@ from quorate.cfs.sites import store as records
 from quorate.config.availability import ha
 from quorate.config.guest import GuestFile
 from quorate.config.replication import set_job
-from quorate.config.sites.records import STANDBY_LOCK, Link
+from quorate.config.sites.ownership import Role
+from quorate.config.sites.records import MIGRATING, STANDBY_LOCK, Link
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.jobs import editing, jobs_of
 from quorate.guests.core.replicas.records import forget_replica
@@ -25,6 +26,7 @@ from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.sites.description import DEFERRED
 from quorate.sites.errors import SiteError
 from quorate.sites.kinds.table import KINDS
+from quorate.sites.live import arrival, departure
 from quorate.sites.sending.run import describe_guest
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import keep_unused
@@ -59,7 +61,7 @@ def lock_config(guest: Guest, link: Link, file: GuestFile) -> Link:
     host, values = guest.config.host, file.current.values
     if (lock := values.get("lock")) == STANDBY_LOCK:
         return link
-    if lock not in (None, "suspended"):
+    if lock not in (None, "suspended") and (lock, link.phase) != (departure.LOCK, MIGRATING):
         raise SiteError(f"it is locked ({lock})")
     if not link.described:
         attached = {key: volid for key, volid, _ in link.disks.values() if volid in values.get(key, "")}
@@ -80,8 +82,11 @@ def lock_config(guest: Guest, link: Link, file: GuestFile) -> Link:
 def park(guest: Guest, link: Link) -> None:
     """Stop the guest at once if it runs: the other site does already."""
     host = guest.config.host
-    link = suspend_ha(guest, link, waits=False)
-    if not guest.is_stopped():
+    is_paused = link.phase == MIGRATING and link.ownership.role is Role.STANDBY
+    link = suspend_ha(guest, link, waits=is_paused)
+    if link.phase == MIGRATING:
+        departure.leave(guest, link)
+    elif not guest.is_stopped():
         host.out.warning(f"stopping guest {guest.vmid}, which the other site has taken over")
         guest.ensure_stopped(timeout=0, force=True)
     with guest.config.opened(skiplock=True) as file:
@@ -96,13 +101,17 @@ def park(guest: Guest, link: Link) -> None:
         records.change_link(host.cfs, guest.vmid, link.id, lambda old: replace(old, disabled_jobs=names))
         _set_jobs(guest, enabled, disable=True)
     records.change_link(
-        host.cfs, guest.vmid, link.id, lambda old: replace(old, phase="parked", has_copy=True)
+        host.cfs, guest.vmid, link.id, lambda old: replace(old, phase="parked", has_copy=True, is_live=False)
     )
 
 
 def unpark(guest: Guest, link: Link) -> Link:
     """Make the standby an ordinary guest, which is not started yet. Hold `excluding_site_runs`."""
     host, config, store = guest.config.host, guest.config, store_of(guest.config.host, guest.vmid)
+    if link.phase == MIGRATING:
+        departure.stay(guest, link)
+    elif not link.is_live:
+        arrival.discard(host, guest.vmid)
     if link.described:
         claim_shared(host, guest.vmid, link.volumes().values())
         link, copy = copies.recover(config, store, link)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from quorate.base.lock import file_lock
 from quorate.base.waiting import wait_until
 from quorate.cfs.ha_store import ResourceStore
 from quorate.cfs.sites import clearance, store as records
@@ -16,22 +17,31 @@ from quorate.config.sites.records import Link
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.managed import find_managed
 from quorate.guests.core.sites.runs import excluding_site_runs, interrupt_site_run
+from quorate.guests.migration.vm.waiting import is_waiting
 from quorate.guests.workflows.actions import start_task
 from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.sites import parking
 from quorate.sites.errors import FAILURES, one_line
 from quorate.sites.handover import hand_over
+from quorate.sites.live import arrival
 from quorate.tasks import TaskStore, task_status
 
 START_SECONDS: Final = 1800.0
 """A VM with much memory and passed-through devices takes minutes."""
 MAX_STEPS: Final = 4
 """A handover is followed by parking, or by the return to service."""
+_LOCK: Final = f"{clearance.RUNTIME}/runs/{{}}.settling"
+"""The session of a live move settles its guest too, since that is sooner."""
 
 
 def settle(host: Host, vmid: int) -> None:
-    """A failure is recorded in the link. Raises CfsError."""
+    """A failure is recorded in the link. Raises CfsError, LockTimeoutError."""
+    with file_lock(host.settings.at(_LOCK.format(vmid)), START_SECONDS, mode=0o600, clock=host.clock):
+        _settle(host, vmid)
+
+
+def _settle(host: Host, vmid: int) -> None:
     for _ in range(MAX_STEPS):
         if (link := records.read_link(host.cfs, vmid, fresh=True)) is None or link.is_settled:
             return
@@ -75,14 +85,19 @@ def _activate(guest: Guest, link: Link) -> None:
         flush(host.cfs)  # or a power cut could make a standby of a guest that has run
         with excluding_site_runs(host, guest.vmid):
             link = parking.unpark(guest, link)
-    if link.should_start:
+    if link.is_live and is_waiting(host, guest.vmid):
+        arrival.resume(host, guest.vmid)
+    elif link.should_start:
+        if link.is_live and guest.is_stopped():
+            host.out.warning(f"guest {guest.vmid} is booted, because its QEMU has exited during a live move")
         problem = _start(guest)
     parking.resume_services(guest, link)
 
     def finished(old: Link) -> Link:
         if not old.is_active:
             return old
-        return replace(old, should_start=False, ha_state="", disabled_jobs=[], problem=problem or old.problem)
+        old = replace(old, should_start=False, is_live=False, ha_state="", disabled_jobs=[])
+        return replace(old, problem=problem or old.problem)
 
     records.change_link(host.cfs, guest.vmid, link.id, finished)
 

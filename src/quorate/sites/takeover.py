@@ -24,6 +24,7 @@ from quorate.guests.start.remote import check_on
 from quorate.node.host import Host
 from quorate.schema.plans import Choice, Effect, Kind, Plan, note, sentence
 from quorate.sites.errors import SiteError
+from quorate.sites.live.offer import standby_blockers
 from quorate.sites.overview import GuestState, Overview, time_text
 from quorate.sites.standby.point_data import find_point
 from quorate.sites.start_order import start_groups, startup_of
@@ -37,9 +38,10 @@ POLL_SECONDS: Final = 0.1
 class Request:
     vmids: Sequence[int]
     force: bool = False
+    online: bool = False
     point: int | None = None
-    starts_all: bool = True
-    """Also start the guests that were stopped at the other site. Only with ``force``."""
+    is_named: bool = True
+    """The user has named the guests: ``force`` starts stopped ones too, and ``online`` restarts none."""
 
 
 def plan(host: Host, request: Request) -> Plan:
@@ -98,6 +100,8 @@ def resign(host: Host, vmid: int, review: Callable[[Effect], None]) -> None:
 def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> GuestState:
     guest = overview.guest(vmid)
     link, role, forced = guest.link, guest.link.ownership.role, f"'pvesr site takeover {vmid} --force'"
+    if request.online and request.force:
+        raise SiteError("'--online' needs the other site, and so excludes '--force'")
     if guest.node not in overview.statuses:
         raise SiteError(f"guest {vmid} is on node '{guest.node}', which is offline or does not run pve-sites")
     if role is Role.OWNER and link.phase != "parked":
@@ -122,13 +126,30 @@ def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> Gue
             )
         if role is not Role.STANDBY and role is not Role.ARRIVING:
             raise SiteError(f"guest {vmid} is still moving to {guest.site_label}")
+        if request.online and guest.standby.get("was_running", True):
+            _check_live(host, guest, request)
     return guest
+
+
+def _check_live(host: Host, guest: GuestState, request: Request) -> None:
+    if guest.kind == "qemu":
+        conf = ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current.values
+        if blockers := [*standby_blockers(conf, guest.link.dropped)]:
+            raise SiteError(f"guest {guest.vmid} cannot move while it runs: {'; '.join(blockers)}")
+    elif request.is_named:
+        raise SiteError(f"container {guest.vmid} can only move by a restart: leave '--online' out")
+
+
+def _is_live(request: Request, guest: GuestState) -> bool:
+    return request.online and guest.kind == "qemu"
 
 
 def _effects(host: Host, request: Request, guest: GuestState) -> list[Effect]:
     vmid, link, site = guest.vmid, guest.link, guest.site_label
     subject, lacks = f"guest {vmid}", ", ".join(link.dropped)
     notes = [note(f"here, guest {vmid} lacks: {lacks}", vmid)] if lacks and not link.ownership.may_run else []
+    if _is_live(request, guest):
+        return [note(f"guest {vmid} continues here with its memory, after a short pause", vmid), *notes]
     if not request.force:
         return [
             Effect(
@@ -179,7 +200,7 @@ def _begin(host: Host, request: Request, guest: GuestState, starts_at_boot: bool
             host,
             vmid,
             guest.link,
-            lambda old: replace(old, ownership=ownership.request(old.ownership), problem=""),
+            lambda old: _requested(old, is_live=_is_live(request, guest)),
         )
         return
     point = None if request.point is None else find_point(host, vmid, guest.link, request.point).taken
@@ -189,14 +210,21 @@ def _begin(host: Host, request: Request, guest: GuestState, starts_at_boot: bool
             old,
             ownership=ownership.force(old.ownership, secrets.token_hex(16)),
             is_sending=old.is_sending and not old.ownership.accepts_runs,
-            should_start=request.starts_all or starts_at_boot or guest.standby.get("was_running", True),
+            should_start=request.is_named or starts_at_boot or guest.standby.get("was_running", True),
             point=point or old.point * old.is_torn,
+            is_live=old.is_live and old.ownership.role is Role.OWNER,
             problem="",
         )
         clearance.add_mark(host.settings, clearance.mark_of(new))
         return new
 
     _change(host, vmid, guest.link, forced)
+
+
+def _requested(link: Link, *, is_live: bool) -> Link:
+    """A request that is under way keeps its kind, since the other site has begun to serve it."""
+    is_live = is_live if link.ownership.role is Role.STANDBY else link.is_live
+    return replace(link, ownership=ownership.request(link.ownership), is_live=is_live, problem="")
 
 
 def _await(host: Host, links: dict[int, Link]) -> list[int]:

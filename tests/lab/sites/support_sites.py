@@ -71,11 +71,12 @@ def is_running(node, vmid):
 class SiteVM(CheckingVM):
     """It has the same VMID at both sites. Its ``args`` do not travel, so root sets them on the standby."""
 
-    def __init__(self, nodes, vmid):
-        super().__init__(nodes, vmid, kvm=False)
+    def __init__(self, nodes, vmid, *, kvm=False, pace=PACE):
+        super().__init__(nodes, vmid, kvm=kvm)
+        self.pace = pace
 
     def arguments(self, pace=None):
-        guest = shlex.join(qemu_arguments(ROM, self.log, pace or PACE, kvm=False))
+        guest = shlex.join(qemu_arguments(ROM, self.log, pace or self.pace, kvm=self.kvm))
         return f"{guest} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
 
     def boot(self, node, *disks, **options):

@@ -18,6 +18,8 @@ NAME_PATTERN: Final = r"[a-z][a-z0-9-]{0,30}[a-z0-9]"
 DEFAULT_MAX_LOSS: Final = 60
 DEFAULT_KEEP: Final = "keep-hourly=24,keep-daily=14"
 WAIT_FOREVER: Final = -1
+MIGRATING: Final = "migrating"
+"""The owner's `Link.phase` during a live move, until its QEMU has exited or the guest has continued."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +60,9 @@ class Link:
     wait: int = WAIT_FOREVER
     """Seconds after which the guest starts without clearance."""
     phase: str = "parked"
-    """How far the guest's node has followed the ownership: ``active``, ``halting`` or ``parked``."""
+    """How far its node has followed the ownership: ``active``, ``halting``, `MIGRATING` or ``parked``."""
+    is_live: bool = False
+    """The present request, of either site, is for the running guest."""
     should_start: bool = False
     """Start the guest when it becomes active."""
     has_copy: bool = False
@@ -89,10 +93,19 @@ class Link:
         return self.ownership.may_run and self.phase == "active"
 
     @property
+    def is_parked(self) -> bool:
+        """Return whether the guest is out of this site's service, because the other site owns it."""
+        return self.ownership.role is not Role.OWNER and self.phase == "parked"
+
+    @property
     def is_settled(self) -> bool:
+        if self.ownership.role is Role.RELEASED and self.phase == MIGRATING:
+            return True  # a refusal would resume the guest
         if self.ownership.role is not Role.OWNER:
             return self.phase == "parked"
-        return self.is_active and not (self.should_start or self.ha_state or self.disabled_jobs)
+        return self.is_active and not (
+            self.should_start or self.is_live or self.ha_state or self.disabled_jobs
+        )
 
     def volumes(self) -> dict[str, str]:
         """Return the volume IDs by number."""

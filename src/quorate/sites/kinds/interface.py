@@ -32,6 +32,8 @@ class Reading:
     """None if the run reads more than the changes since one of them."""
     distrusts: bool
     """Find the changes by content where that is possible without the other site."""
+    is_paused: bool
+    """The caller keeps the guest from running."""
     log: Callable[[str], None]
     progress: Callable[[int], None]
     note_freeze: Callable[[float], None]

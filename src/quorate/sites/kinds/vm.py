@@ -103,7 +103,12 @@ class VmKind:
 
     def source(self, host: Host, reading: Reading) -> VmSource:
         source = VmSource(
-            host, reading.vmid, reading.volumes, progress=reading.progress, purpose=Purpose.SITE
+            host,
+            reading.vmid,
+            reading.volumes,
+            is_paused=reading.is_paused,
+            progress=reading.progress,
+            purpose=Purpose.SITE,
         )
         source.target_states = reading.target_states
         return source

@@ -18,13 +18,14 @@ from quorate.cfs.sites.flushing import flush
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.config.sites import ownership
-from quorate.config.sites.records import JOB, Link, Site
+from quorate.config.sites.records import JOB, MIGRATING, Link, Site
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.entries import entries
 from quorate.guests.core.replicas.errors import BusyError
 from quorate.guests.core.sites.runs import excluding_site_runs
 from quorate.guests.core.task_groups import working_on
+from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps import sender
 from quorate.guests.replication.bitmaps.method import new_state
@@ -47,6 +48,8 @@ from quorate.storage.storages import Storages
 HARMLESS_LOCKS: Final = (None, "backup", "suspended")
 PROGRESS_SECONDS: Final = 2.0
 CONFIG_LOCK_SECONDS: Final = 3.0
+ATTEMPTS: Final = 10
+RETRY_SECONDS: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,11 +67,20 @@ class Sent:
     """Bytes that differed although no write to them was known."""
 
 
+class Live(NamedTuple):
+    """A run while the standby's QEMU waits. It leaves the TPM's state out, which travels with the memory."""
+
+    silence: float
+    """Seconds after which it fails."""
+    is_paused: bool
+
+
 class _Prepared(NamedTuple):
     link: Link
     selected: dict[str, str]
     sizes: dict[str, int]
     description: Description
+    live: Live | None
 
 
 def send_guest(
@@ -79,6 +91,7 @@ def send_guest(
     *,
     verified_slice: int | None = None,
     progress: Callable[[int], None] = lambda _: None,
+    live: Live | None = None,
 ) -> Sent:
     """Return once the other site has committed the state. ``progress`` is told the bytes sent so far.
 
@@ -88,8 +101,18 @@ def send_guest(
         host = replace(host, clock=interruptible(host, vmid))
         with closing(open_stream(host, site.name)) as stream:
             guest = load_guest(host, vmid)
-            connection = Connection(stream, site.name, host.clock, RUN_SILENCE)
-            return _Run(guest, _prepare(guest, link), connection, verified_slice, progress).send()
+            connection = Connection(stream, site.name, host.clock, live.silence if live else RUN_SILENCE)
+            return _Run(guest, _prepare(guest, link, live), connection, verified_slice, progress).send()
+
+
+def send_patiently(host: Host, vmid: int, site: Site, link: Link, live: Live | None = None) -> Sent:
+    """As `send_guest`, but repeat a run that other work has interrupted."""
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return send_guest(host, vmid, site, link, live=live)
+        except (BusyError, RunInterruptedError):
+            host.clock.sleep(RETRY_SECONDS)
+    return send_guest(host, vmid, site, link, live=live)
 
 
 def describe_guest(guest: Guest, file: GuestFile, link: Link, selected: Mapping[str, str]) -> Description:
@@ -124,6 +147,7 @@ class _Run:
             "epoch": link.ownership.epoch,
             "report": messages.encode(ownership.report(link.ownership)),
             "guest": prepared.description.to_json(),
+            "live": prepared.live is not None,
         }
         numbers = {link.volumes()[number]: number for number in prepared.description.disks}
         self._target = SiteTarget(connection, opening, numbers)
@@ -175,6 +199,7 @@ class _Run:
             vmid=self._guest.vmid,
             volumes=tuple(sorted(sizes)),
             select=lambda file: tuple(sorted(self._select(file).values())),
+            is_paused=self._prepared.live is not None and self._prepared.live.is_paused,
             target_states=(lambda: self._target.states) if self._slice is None else None,
             distrusts=self._slice is not None and not self._slice % verification.len_slices(sizes),
             log=self._log,
@@ -196,9 +221,9 @@ class _Run:
         self._host.out.line(f"guest {self._guest.vmid}: {text}")
 
 
-def _prepare(guest: Guest, link: Link) -> _Prepared:
+def _prepare(guest: Guest, link: Link, live: Live | None) -> _Prepared:
     host, vmid = guest.config.host, guest.vmid
-    with _settled_config(guest) as file:
+    with _settled_config(guest, link) as file:
         selected = select_disks(Storages(host), guest.kind, file, host.node)
         claim_shared(host, vmid, selected.values())
     KINDS[guest.kind].provide(host, file, selected.values())
@@ -215,17 +240,20 @@ def _prepare(guest: Guest, link: Link) -> _Prepared:
     if prepared(link := records.read_link(host.cfs, vmid, fresh=True) or link) != link:
         link = records.change_link(host.cfs, vmid, link.id, prepared)
         flush(host.cfs)
-    return _Prepared(link, selected, sizes, describe_guest(guest, file, link, selected))
+    if live is not None:
+        sizes.pop(selected.get(tpm.KEY, ""), None)
+    return _Prepared(link, selected, sizes, describe_guest(guest, file, link, selected), live)
 
 
 @contextmanager
-def _settled_config(guest: Guest) -> Iterator[GuestFile]:
+def _settled_config(guest: Guest, link: Link) -> Iterator[GuestFile]:
     guest.config.host.cfs.require_quorate()
     is_locked = False
     try:
         with guest.config.lock(CONFIG_LOCK_SECONDS):
             file, is_locked = guest.config.read(), True
-            if (lock := file.current.values.get("lock")) not in HARMLESS_LOCKS:
+            lock = file.current.values.get("lock")
+            if lock not in HARMLESS_LOCKS and (lock, link.phase) != ("migrate", MIGRATING):
                 raise BusyError(f"the guest is locked ({lock})")
             yield file
     except GuestError as err:

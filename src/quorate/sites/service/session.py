@@ -1,4 +1,4 @@
-"""Serves one stream that the other site has opened: exchanges, or one run. It knows no other request."""
+"""Serves one stream that the other site has opened: exchanges, one run, or a live move's memory."""
 
 from __future__ import annotations
 
@@ -26,9 +26,12 @@ from quorate.sites.description import Description, accept
 from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
 from quorate.sites.link.endpoint import MAX_PAIRING
 from quorate.sites.link.sockets import OPEN_SECONDS, connect_to_node, session_socket
+from quorate.sites.live import arrival
+from quorate.sites.live.offer import parse_offer
 from quorate.sites.service.board import Board
 from quorate.sites.service.link_index import find_links
 from quorate.sites.service.upkeep import standby_entry
+from quorate.sites.settling import settle
 from quorate.sites.standby.creation import create_standby
 from quorate.sites.standby.run import IncomingRun, refuse_privileged
 from quorate.sites.standby.storage import choose_node
@@ -64,6 +67,8 @@ class _Session:
             fields = self._connection.receive()[0]
             if fields.get("request") == "run":
                 self._run(fields)
+            elif fields.get("request") == "migrate":
+                self._migrate(fields)
             else:
                 self._exchanges(fields)
         except FAILURES as err:
@@ -124,8 +129,26 @@ class _Session:
             lambda copy: self._board.post("standbys", {link_id: standby_entry(host, link_id, copy)}),
             self._connection,
         )
-        run.receive(epoch, state, description, self._next_request)
+        run.receive(epoch, state, description, self._next_request, is_live=fields.get("live") is True)
         self._send({"committed": True})
+
+    def _migrate(self, fields: Mapping[str, Any]) -> None:
+        host = self._host
+        with self._connection.parsing():
+            link_id, offer = messages.token(fields["link"]), parse_offer(fields["offer"])
+        host.cfs.require_quorate()
+        vmid, link = self._links()[0].get(link_id, (0, None))
+        if link is None or (guest := host.cfs.guests()[vmid]).kind != "qemu":
+            raise SiteError("it has no standby of that VM")
+        if guest.node != host.node:
+            self._relay(guest.node, fields)
+            return
+        arrival.receive(host, vmid, self._site.name, offer, self._connection)
+        with self._connection.parsing():
+            grant = exchange.parse_entries(self._connection.receive()[0])[link_id]
+        if grant is not None:
+            exchange.absorb(host, vmid, link, *grant)
+            settle(host, vmid)
 
     def _place(self, description: Description, *, is_complete: bool) -> str:
         if not is_complete:

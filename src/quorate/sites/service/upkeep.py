@@ -9,12 +9,14 @@ from typing import Final
 
 from quorate.cfs.guest_records.identity import read_identity
 from quorate.cfs.sites import store as records
+from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import STANDBY_LOCK, Link
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.sites.runs import excluding_site_runs
 from quorate.guests.core.start_check import Purpose
 from quorate.guests.core.volumes.deletion import all_references
+from quorate.guests.migration.vm.waiting import is_waiting
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.container.tree_images import TreeImage, recorded_images
 from quorate.guests.start.remote import check_on
@@ -23,6 +25,7 @@ from quorate.node.host import Host
 from quorate.sites import messages
 from quorate.sites.errors import FAILURES, one_line
 from quorate.sites.kinds.table import KINDS
+from quorate.sites.live import arrival
 from quorate.sites.overview import Overview
 from quorate.sites.service.board import Board
 from quorate.sites.standby import copy as copies, points, rehearsal
@@ -40,7 +43,7 @@ def run_upkeep(host: Host, board: Board, *, checks_starts: bool) -> None:
     host.cfs.require_quorate()
     guests = {vmid: guest for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
     links = records.read_links(host.cfs, guests)[0]
-    standbys = {vmid: link for vmid, link in links.items() if link.is_settled and not link.ownership.may_run}
+    standbys = {vmid: link for vmid, link in links.items() if link.is_parked}
     survey = Survey(host, Storages(host).driver)
     for vmid, link in standbys.items():
         with _between_runs(host, vmid, "check its standby") as is_free:
@@ -87,6 +90,12 @@ def stop_tracking(host: Host, vmid: int, link: Link) -> None:
 
 def _check_standby(board: Board, config: ConfigStore, survey: Survey, link: Link) -> None:
     host = config.host
+    if is_waiting(host, config.vmid):
+        if (
+            now := records.read_link(host.cfs, config.vmid, fresh=True)
+        ) is None or now.ownership.role is not Role.STANDBY:
+            return
+        arrival.discard(host, config.vmid)
     link, copy = copies.recover(config, store_of(host, config.vmid), link)
     if copy is None:
         return

@@ -19,12 +19,15 @@ from quorate.guests.core.pool_limits.admission import admission, admit_edit
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes
 from quorate.guests.core.sites.runs import excluding_site_runs
 from quorate.guests.core.volumes.references import check_replicas_unattached
+from quorate.guests.migration.vm.waiting import is_waiting
+from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps.receiver import Receiver
 from quorate.sites.connection import Connection, interruptible
 from quorate.sites.description import Description
 from quorate.sites.errors import RunInterruptedError, SiteError
 from quorate.sites.kinds.table import KINDS
+from quorate.sites.live import arrival
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import apply_options
 from quorate.sites.standby.copy import Copy
@@ -50,9 +53,13 @@ class IncomingRun:
         self._host, self._config, self._connection = guest.config.host, guest.config, connection
         self._store = store_of(self._host, guest.vmid)
         self._container = KINDS[guest.kind].replica(self._host, guest.vmid)
+        self._is_live = False
 
-    def receive(self, epoch: str, state: str, description: Description, exchange: Exchange) -> None:
-        host, vmid = self._host, self._guest.vmid
+    def receive(
+        self, epoch: str, state: str, description: Description, exchange: Exchange, *, is_live: bool
+    ) -> None:
+        """``is_live``: see `sending.run.Live`."""
+        host, vmid, self._is_live = self._host, self._guest.vmid, is_live
         with excluding_site_runs(host, vmid), ExitStack() as stack:
             clock = self._connection.channel.clock = interruptible(host, vmid)
             current = self._prepare(description)
@@ -62,7 +69,8 @@ class IncomingRun:
                 self._container.prepare(self._store, state, volumes.values(), host.out.line)
             receiver = self._receiver()
             stack.callback(receiver.abort)
-            requests = Requests(receiver, volumes, {n: disk.size for n, disk in description.disks.items()})
+            sizes = {n: d.size for n, d in description.disks.items() if not (is_live and d.key == tpm.KEY)}
+            requests = Requests(receiver, {number: volumes[number] for number in sizes}, sizes)
             response = requests.begin(state)
             coming = Copy(state=state, time=host.clock.now(), description=description, volumes=volumes)
             fields, payload = exchange(response, b"")
@@ -86,10 +94,12 @@ class IncomingRun:
     def _prepare(self, description: Description) -> Copy | None:
         """Check the guest, keep its present state, and give it the volumes; return that state."""
         host, guest, config = self._host, self._guest, self._config
+        if not (self._link.is_live and self._link.ownership.role is ownership.Role.ARRIVING):
+            arrival.discard(host, guest.vmid)
         self._check_standby()
         self._link, current = copies.recover(config, self._store, self._link)
         self._check_consent(description)
-        if current is not None and self._is_intact(current):
+        if current is not None and not self._is_live and self._is_intact(current):
             self._announce(current)
             points.take_if_due(guest, self._site, self._link.id, current)
         offered = {volid for number, volid in self._link.volumes().items() if number in description.disks}
@@ -136,7 +146,10 @@ class IncomingRun:
             raise RunInterruptedError("the standby has just been destroyed or moved")
         if link.ownership.role is ownership.Role.OWNER:
             raise SiteError("it owns the guest")
-        if not (link.ownership.accepts_runs and link.phase == "parked" and self._guest.is_stopped()):
+        if self._is_live and not is_waiting(self._host, vmid):
+            raise SiteError("its QEMU has exited")
+        is_unused = self._is_live or self._guest.is_stopped()
+        if not (link.ownership.accepts_runs and link.phase == "parked" and is_unused):
             raise RunInterruptedError("it has not stopped the guest yet")
         self._link = link
 

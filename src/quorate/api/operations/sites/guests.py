@@ -114,6 +114,7 @@ def _take_over(
     vmids: Sequence[str] = (),
     site: str | None = None,
     force: bool = False,
+    online: bool = False,
     point: str | None = None,
     **values: bool,
 ) -> str:
@@ -123,7 +124,9 @@ def _take_over(
     if bool(vmids) == values.get("all", False) or (vmids and site):
         raise ApiError(400, VERIFICATION_FAILED, {"vmids": "name either guests, or 'all' and perhaps a site"})
     guests = permitted(ctx, vmids or _standbys(host, site), TAKING)
-    request = takeover.Request(vmids=guests, force=force, point=moment(point), starts_all=bool(vmids))
+    request = takeover.Request(
+        vmids=guests, force=force, online=online, point=moment(point), is_named=bool(vmids)
+    )
     _reviewed(ctx, takeover.plan(host, request))
     record(ctx.settings, f"takes over {', '.join(map(str, guests))}{' by force' * force}", user=ctx.user)
     return str(
@@ -314,6 +317,11 @@ TAKE_OVER: Final = Operation(
         ),
         "force": Boolean(
             description="Do not wait for the other site, and lose the writes that it has not sent.",
+            default=False,
+            optional=True,
+        ),
+        "online": Boolean(
+            description="Move running VMs with their memory. With 'all', containers are restarted.",
             default=False,
             optional=True,
         ),

@@ -17,6 +17,16 @@ SHORTEST_WAIT: Final = 5.0
 POLL_INTERVAL: Final = 0.1
 
 
+def refuse_resume(host: Host, vmid: int) -> None:
+    """Refuse to resume the paused copy that each site has during a live move."""
+    if host.cfs.exists(SITE_LINKS.at(vmid)):
+        from quorate.cfs.sites import store
+
+        with raising(GuestError, CfsError):
+            if (link := store.read_link(host.cfs, vmid, fresh=True)) is not None and not link.is_active:
+                raise GuestError(f"guest {vmid} is moving between the sites: see 'pvesr site status {vmid}'")
+
+
 def require_ownership(host: Host, vmid: int) -> None:
     """Refuse to start a guest that the other site owns, or may have taken while this one was down."""
     if not host.cfs.exists(SITE_LINKS.at(vmid)):

@@ -47,6 +47,7 @@ class Limits:
 
     speed: int = 0
     downtime: float = DEFAULT_DOWNTIME
+    has_one_connection: bool = False
 
 
 def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:

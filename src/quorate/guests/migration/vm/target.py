@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
-import signal
 from collections.abc import Mapping
 from dataclasses import field
 from typing import Any, Final
 
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import raising
-from quorate.base.process.waiting import wait_for_end
 from quorate.cfs.witnesses import Announcement
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
@@ -23,13 +20,12 @@ from quorate.guests.migration.protocol import MigrationError, QuorumLostError
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.sockets import failing, release_volumes, remove_sockets
 from quorate.guests.migration.vm.exports import NO_PORT, PORTS, Exports
-from quorate.guests.migration.vm.memory import capabilities, parameters_of_target
 from quorate.guests.migration.vm.replica_target import ArrivingReplica
 from quorate.guests.migration.vm.tls import add_key, forget_key, new_key
+from quorate.guests.migration.vm.waiting import has_loaded, kill_waiting, prepare_incoming, with_size_limits
 from quorate.guests.qemu.config.configuration import config_lock, read_config, write_config
 from quorate.guests.qemu.config.drives import Drive
-from quorate.guests.qemu.disks import firmware
-from quorate.guests.qemu.disks.mirror_target import close_targets, size_limit_arguments
+from quorate.guests.qemu.disks.mirror_target import close_targets
 from quorate.guests.qemu.disks.volumes import free_volumes
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import MonitorError, RefusedError
@@ -38,20 +34,14 @@ from quorate.guests.qemu.run.announce import announce_run_state
 from quorate.guests.qemu.run.launch import launch
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.running_guests import tell
-from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, send_signal
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.markers import running_marker
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 from quorate.storage.storages import Storages
 
-LOADED_SECONDS: Final = 60.0
-"""Timeout from the last byte until QEMU has loaded the whole state."""
-KILL_SECONDS: Final = 10.0
-POLL_SECONDS: Final = 0.005
 EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits", "backup_bitmaps", "shared_key")
 """Optional fields of `Start`. A source, also of 0.5, sends only those that the target lists."""
-LATE_LOCKS: Final = "late-block-activate"
-ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "suspended", "io-error")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,17 +135,7 @@ class Destination(TargetNode):
                 Storages(self._host).flush(Drive.parse(text).file)
 
     def is_complete(self) -> bool:
-        end = self._host.clock.monotonic() + LOADED_SECONDS
-        while running_pid(self._host.settings, self._vmid) is not None:
-            try:
-                state = self._qmp.execute("query-status")["status"]
-            except MonitorError:
-                self.close()
-                return False
-            if state in ARRIVED or self._host.clock.monotonic() >= end:
-                return state in ARRIVED
-            self._host.clock.sleep(POLL_SECONDS)
-        return False
+        return has_loaded(self._host, self._vmid, self._qmp)
 
     def record(self, stage: Stage, *, durable: bool = True) -> None:
         """A guest that waits for witnesses stays `Stage.HELD`, so that it can still go back to the source."""
@@ -213,13 +193,9 @@ class Destination(TargetNode):
 
     def kill(self) -> None:
         self.close()
-        # Kill it at once: it does not respond while it waits for memory, and has no state worth keeping.
-        if (pid := running_pid(self._host.settings, self._vmid)) is not None:
-            if not RuntimeFiles(self._host.settings, self._vmid).standby.exists():
-                return  # the guest was started or resumed here since
-            send_signal(self._host.settings, self._vmid, signal.SIGKILL)
-            if not wait_for_end(pid, KILL_SECONDS):
-                raise MigrationError(f"process {pid} does not end: it hangs in the kernel")
+        with failing():
+            if not kill_waiting(self._host, self._vmid):
+                return
         self._exports.stop_servers()
         if RuntimeFiles(self._host.settings, self._vmid).standby.exists():
             self.replica.restore()
@@ -244,10 +220,7 @@ class Destination(TargetNode):
         """Start QEMU so that the guest sees the same disk sizes as on the source."""
         limits = {key: size for key, size in wanted.size_limits.items() if key not in wanted.drives}
         limits |= {key: int(wanted.drives[key]["size"]) for key in self._exports.padded}
-        limits.pop(firmware.KEY, None)  # every start limits it
-        for key, size in limits.items():
-            arguments = shlex.join(size_limit_arguments(f"drive-{key}", size))
-            conf["args"] = f"{conf.get('args', '')} {arguments}"
+        conf = with_size_limits(conf, limits)
         with (
             config_lock(self._host, self._vmid),
             hooks.starting(self._host, self._vmid, conf, migrated_from=self._known.source),
@@ -273,16 +246,15 @@ class Destination(TargetNode):
 
     def _listen(self, wanted: Start) -> str:
         monitor = self._qmp.open()
-        self._capabilities = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
-        both = capabilities(wanted.capabilities, self._capabilities, with_bitmaps=wanted.backup_bitmaps)
-        if not self._known.was_paused:
-            # Lock the images only when the guest resumes. If this node died before that, a file server
-            # would keep its locks, and the source could not resume the guest.
-            both = [entry | {"state": True} if entry["capability"] == LATE_LOCKS else entry for entry in both]
         if wanted.backup_bitmaps:
             running_marker(self._host.settings, self._vmid).touch()
-        monitor.execute("migrate-set-capabilities", {"capabilities": both})
-        monitor.execute("migrate-set-parameters", parameters_of_target(tls=wanted.type == "tls"))
+        self._capabilities = prepare_incoming(
+            monitor,
+            wanted.capabilities,
+            locks_late=not self._known.was_paused,
+            with_bitmaps=wanted.backup_bitmaps,
+            tls=wanted.type == "tls",
+        )
         if wanted.type == "secure":
             uri = f"unix:{RuntimeFiles(self._host.settings, self._vmid).migration}"
             monitor.execute("migrate-incoming", {"uri": uri})

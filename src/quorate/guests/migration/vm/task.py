@@ -260,7 +260,7 @@ def _prepare(
     say(f"starting migration of VM {vmid} to node '{wishes.target}' ({address})")
     for disk in plan.local:
         say(f"found local disk '{disk.file}' ({disk.why})")
-    was_paused, machine, kvm, mtus = _state(host, vmid) if running else (False, None, False, "")
+    was_paused, machine, kvm, mtus = running_state(host, vmid) if running else (False, None, False, "")
     hardware = running_hardware(host, vmid, machine, mtus) if machine is not None else None
     with failing():
         allocate_clusters(host, vmid)
@@ -302,7 +302,7 @@ def _speeds(plan: disks.Plan, situation: Situation, wishes: MigrationOptions) ->
     return [each if isinstance(each, dict) else {} for each in found]
 
 
-def _state(host: Host, vmid: int) -> tuple[bool, str, bool, str]:
+def running_state(host: Host, vmid: int) -> tuple[bool, str, bool, str]:
     """Return whether the guest is paused, its machine type, whether it runs on KVM, and its MTUs."""
     with failing(), Monitor(host.settings, vmid) as monitor:
         state = monitor.execute("query-status")["status"]

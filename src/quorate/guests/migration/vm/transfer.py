@@ -95,6 +95,8 @@ def offered_capabilities(monitor: Monitor, limit: Limits) -> list[str]:
 
 
 def _is_parallel(monitor: Monitor | KeptMonitor, limit: Limits) -> bool:
+    if limit.has_one_connection:
+        return False
     if not limit.speed or limit.speed >= MIN_PARALLEL_SPEED:
         return True
     return limit.speed >= MIN_PARALLEL_SPEED_QEMU_7 and monitor.execute("query-version")["qemu"]["major"] < 8

@@ -25,6 +25,7 @@ from quorate.guests.core.config.sizing import mistakes
 from quorate.guests.core.errors import GuestError, ShutdownPendingError
 from quorate.guests.core.managed import announce_use, require_witnesses
 from quorate.guests.core.replicas.starting import before_start
+from quorate.guests.core.sites.start_gate import refuse_resume
 from quorate.guests.core.start_probe import Probe
 from quorate.guests.core.startup import StartupError, parse_startup
 from quorate.guests.qemu.cloudinit import cloud_drive
@@ -369,6 +370,7 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
         if file is not None and not skiplock:
             check_power_lock(file)
         _require_running(host, vmid)
+        refuse_resume(host, vmid)
         standby = RuntimeFiles(host.settings, vmid).standby
         with raising(GuestError, MonitorError, CfsError):
             if standby.exists() and recovery_notes.is_outdated(host.cfs, vmid, host.node):
