@@ -162,7 +162,9 @@ def collect(
         ceph_networks=_ceph_networks(decode(sources["ceph.conf"])),
         main_names=tuple((other, name) for name, others in alternative_names().items() for other in others),
         guest_networks=_guest_networks(sources.get("guest networks", b"")),
-        has_invited_site=any(site.is_invited or not site.addresses for site in sites.values()),
+        has_invited_site=any(
+            each.is_invited or not (each.addresses or each.migration) for each in sites.values()
+        ),
         servers=(
             *_name_servers(decode(sources["resolv.conf"])),
             *(server for conf in confs for server in _qdevice(conf, resolver)),

@@ -28,12 +28,6 @@ def _of_guests(*names: str) -> tuple[str, ...]:
 _NO_ENCRYPTION: Final = "remove the option, and the VM runs with unencrypted memory"
 _TERMINAL: Final = "open a terminal instead, in the API with 'termproxy'"
 
-REMOTE_MIGRATION: Final = Feature(
-    "migration to another cluster",
-    "back the guest up, and restore it there",
-    ("qm remote-migrate", "pct remote-migrate"),
-    _of_guests("remote_migrate", "mtunnel", "mtunnelwebsocket"),
-)
 CONTAINER_SUSPEND: Final = Feature("suspending a container", "shut it down instead")
 CONTAINER_VNC: Final = Feature("a container's console over VNC", _TERMINAL)
 VNC_SHELL: Final = Feature("a node's shell over VNC", _TERMINAL)
@@ -58,7 +52,11 @@ EXTERNAL_IPAM: Final = Feature("external IPAMs", "use the built-in IPAM 'pve'", 
 
 FEATURES: Final = (
     # Guests
-    REMOTE_MIGRATION,
+    Feature(
+        "migration from a Proxmox VE cluster",
+        "back the guest up, and restore it here",
+        paths=_of_guests("mtunnel", "mtunnelwebsocket"),
+    ),
     CONTAINER_SUSPEND,
     CONTAINER_VNC,
     Feature(

@@ -135,6 +135,10 @@ def accept(values: object) -> Description:
     )
 
 
+def nics_of(options: Mapping[str, str]) -> dict[str, str]:
+    return {key: value for key, value in options.items() if re.fullmatch(r"net\d+", key)}
+
+
 def disk_options(value: str, *, portable: bool = True) -> str:
     """Return the options of a disk that travel, or else the others that do not depend on its volume."""
     options = properties(value, "file")

@@ -67,7 +67,7 @@ def absorb(host: Host, vmid: int, link: Link, theirs: Report, view: PeerView) ->
         new = replace(old, ownership=ownership.observe(old.ownership, theirs))
         if old.ownership.role is Role.ARRIVING and new.ownership.role is Role.OWNER:
             clearance.add_mark(host.settings, clearance.mark_of(new))
-            return replace(new, is_sending=True, should_start=view.should_start, problem="")
+            return replace(new, is_sending=not new.is_migration, should_start=view.should_start, problem="")
         if old.ownership.role is Role.ARRIVING and new.ownership.role is Role.STANDBY:
             return replace(new, problem=f"the other site refuses: {view.problem or 'try again'}")
         if new.ownership.request not in (0, old.ownership.request):

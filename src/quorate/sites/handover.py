@@ -54,7 +54,7 @@ def hand_over(guest: Guest, link: Link) -> None:
                     raise SiteError("it writes to its disks faster than the link carries it: try again later")
                 departure.move(guest, site, link, partial(_grant, guest, link, served))
                 return
-        link = _halt(guest, link, served)
+        link = _halt(guest, link, served, site.migration.get("timeout"))
         _release(guest, link, served, send_patiently(host, guest.vmid, site, link))
     except FAILURES as err:
         host.out.line(f"guest {guest.vmid} stays at this site: {(problem := one_line(err))}")
@@ -82,12 +82,12 @@ def _catch_up(guest: Guest, site: Site, link: Link) -> bool:
     return False
 
 
-def _halt(guest: Guest, link: Link, served: int) -> Link:
+def _halt(guest: Guest, link: Link, served: int, timeout: int | None) -> Link:
     host, is_running = guest.config.host, not guest.is_stopped()
 
     def halting(old: Link) -> Link:
-        if old.ownership.request != served:
-            raise SiteError("the other site has withdrawn its request")
+        if old.ownership.request != served or not old.is_sending:
+            raise SiteError("the move was withdrawn")
         was_running = is_running or (old.phase != "active" and old.should_start)
         return replace(old, phase="halting", should_start=was_running, problem="")
 
@@ -96,7 +96,7 @@ def _halt(guest: Guest, link: Link, served: int) -> Link:
         raise SiteError("the move was interrupted: try again")
     try:
         limit = planned_shutdown_limit(guest.config.read().current.values.get("startup", ""))
-        guest.shutdown(timeout=limit, force=False, skiplock=False)
+        guest.shutdown(timeout=limit if timeout is None else timeout, force=False, skiplock=False)
     except ShutdownPendingError:
         _RESTART_IF_LATE[guest.kind](host, guest.vmid)
         raise

@@ -83,7 +83,7 @@ def redeem(host: Host, name: str, secret: str, body: bytes) -> None:
 
 def join(host: Host, name: str, invitation: Invitation, options: Mapping[str, Any]) -> bool:
     """Return whether the link has come up."""
-    cfs, key = host.cfs, secrets.token_hex(16)
+    cfs, key, began = host.cfs, secrets.token_hex(16), host.clock.now()
     _check_nodes(host)
     with store.sites_lock(cfs):
         site = _identified(host, _with_options(host, _site_or_new(host, name), options), invitation.site)
@@ -95,7 +95,24 @@ def join(host: Host, name: str, invitation: Invitation, options: Mapping[str, An
             cfs, name, replace(site, addresses=invitation.addresses, fingerprint=invitation.fingerprint)
         )
     ensure_pool(host, site)
-    return _await_daemon(host, lambda status: bool(status.contacts.get(name, {}).get("time")))
+    return await_contact(host, name, began)
+
+
+def add_for_migration(host: Host, site: Site, *, key: str = "", digest: str = "") -> None:
+    """Pair for one guest. The source has the ``key``, and the target its ``digest``."""
+    with store.sites_lock(host.cfs):
+        if _site_or_new(host, site.name).id or any(
+            each.id == site.id for each in store.read_sites(host.cfs).values()
+        ):
+            raise SiteError(f"another migration with this VMID has not ended: see site '{site.name}'")
+        keys.write_keys(host.cfs, site.name, keys.Keys(key=key, digest=digest))
+        store.write_site(host.cfs, site.name, site)
+    host.run(["systemctl", "start", UNIT], check=False)
+
+
+def await_contact(host: Host, name: str, began: float) -> bool:
+    """Return whether this node has had an exchange with the site since ``began``."""
+    return _await_daemon(host, lambda status: status.contacts.get(name, {}).get("time", 0) >= began)
 
 
 def update(host: Host, name: str, options: Mapping[str, Any]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -21,7 +21,7 @@ from quorate.schema.plans import Effect, Kind, Plan, note, sentence
 from quorate.sites.description import Disk, describe
 from quorate.sites.errors import SiteError
 from quorate.sites.messages import MAX_GUESTS
-from quorate.sites.overview import Overview
+from quorate.sites.overview import GuestState, Overview
 from quorate.sites.pairing import links_of, require_site
 from quorate.sites.sending.selection import select_disks
 from quorate.storage.names import StorageError
@@ -44,10 +44,9 @@ def plan(host: Host, request: Request) -> Plan:
     site, effects, blockers = require_site(host, request.site), list[Effect](), list[str]()
     if not site.id:
         blockers.append(f"Site '{site.name}' has not used its invitation yet.")
-    if old := [node for node in nodes_without_sites(host.cfs) if host.cfs.members().nodes[node].online]:
-        blockers.append(
-            f"Node {', '.join(old)} runs Proxmox VE or an older quorate, and would ignore the sites."
-        )
+    if site.migration:
+        blockers.append(f"Site '{site.name}' only serves a migration.")
+    blockers += old_nodes(host)
     if len({*links_of(host, site), *request.vmids}) > MAX_GUESTS:
         blockers.append(f"At most {MAX_GUESTS} guests can be linked to one site.")
     for vmid in request.vmids:
@@ -75,7 +74,21 @@ def protect(host: Host, request: Request) -> None:
                     id=secrets.token_hex(16), site=site.id, ownership=owner, phase="active", is_home=True
                 )
             store.write_link(host.cfs, vmid, replace(link, is_sending=True, problem="", **options))
-    _await_copies(host, site, [*request.vmids], began)
+
+    def announce(guest: GuestState) -> None:
+        lacks = f"; it lacks {', '.join(guest.peer['dropped'])}" if guest.peer.get("dropped") else ""
+        host.out.line(f"guest {guest.vmid} has the standby {guest.peer['vmid']} at site '{site.name}'{lacks}")
+
+    if failures := await_copies(host, [*request.vmids], began, announce):
+        raise SiteError(
+            "\n".join(["not protected yet; the runs are repeated until they succeed:", *failures])
+        )
+
+
+def old_nodes(host: Host) -> list[str]:
+    """Return a blocker if a node could start a guest that another site owns."""
+    old = ", ".join(node for node in nodes_without_sites(host.cfs) if host.cfs.members().nodes[node].online)
+    return [f"Node {old} runs Proxmox VE or an older quorate, and would ignore the sites."] if old else []
 
 
 def plan_unprotect(host: Host, vmids: Sequence[int]) -> Plan:
@@ -122,7 +135,10 @@ def _check(host: Host, site: Site, vmid: int) -> tuple[str, ...]:
     return describe(guest.kind, file, {key: Disk(key, 0, "", "") for key in selected}).dropped
 
 
-def _await_copies(host: Host, site: Site, waiting: list[int], began: float) -> None:
+def await_copies(
+    host: Host, waiting: list[int], began: float, announce: Callable[[GuestState], None]
+) -> list[str]:
+    """Wait for a run of each guest that has begun after ``began``; return the failures."""
     timer, failures, active = ProgressTimer(clock=host.clock), [], host.clock.monotonic()
     while waiting:
         host.clock.sleep(POLL_SECONDS)
@@ -130,10 +146,7 @@ def _await_copies(host: Host, site: Site, waiting: list[int], began: float) -> N
         for guest in [overview.guest(vmid) for vmid in waiting]:
             run = guest.sent
             if run.get("time", 0) >= began and run.get("state") == guest.peer.get("state"):
-                lacks = f"; it lacks {', '.join(guest.peer['dropped'])}" if guest.peer.get("dropped") else ""
-                host.out.line(
-                    f"guest {guest.vmid} has the standby {guest.peer['vmid']} at site '{site.name}'{lacks}"
-                )
+                announce(guest)
             elif run.get("failed", 0) >= began:
                 failures.append(f"guest {guest.vmid}: {run['error']}")
             else:
@@ -148,7 +161,4 @@ def _await_copies(host: Host, site: Site, waiting: list[int], began: float) -> N
                 f"guest {vmid}: no run has begun: see 'pvesr site status {vmid}'" for vmid in waiting
             )
             break
-    if failures:
-        raise SiteError(
-            "\n".join(["not protected yet; the runs are repeated until they succeed:", *failures])
-        )
+    return failures

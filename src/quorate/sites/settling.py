@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Final
 
@@ -37,8 +38,13 @@ _LOCK: Final = f"{clearance.RUNTIME}/runs/{{}}.settling"
 
 def settle(host: Host, vmid: int) -> None:
     """A failure is recorded in the link. Raises CfsError, LockTimeoutError."""
-    with file_lock(host.settings.at(_LOCK.format(vmid)), START_SECONDS, mode=0o600, clock=host.clock):
+    with not_settling(host, vmid):
         _settle(host, vmid)
+
+
+def not_settling(host: Host, vmid: int) -> AbstractContextManager[object]:
+    """Keep other processes from `settle`. Raises LockTimeoutError."""
+    return file_lock(host.settings.at(_LOCK.format(vmid)), START_SECONDS, mode=0o600, clock=host.clock)
 
 
 def _settle(host: Host, vmid: int) -> None:

@@ -59,7 +59,7 @@ def plan(host: Host, request: Request) -> Plan:
 
 
 def take_over(host: Host, request: Request) -> None:
-    overview, failed = Overview(host), []
+    overview, failed = Overview(host), dict[int, str]()
     guests = {vmid: _checked(host, overview, vmid, request) for vmid in request.vmids}
     options = {vmid: _options(host, guest) for vmid, guest in guests.items()}
     groups = start_groups({vmid: each.get("startup", "") for vmid, each in options.items()})
@@ -67,7 +67,7 @@ def take_over(host: Host, request: Request) -> None:
         try:
             for vmid in group:
                 _begin(host, request, guests[vmid], is_true(options[vmid].get("onboot")))
-            failed += _await(host, {vmid: guests[vmid].link for vmid in group})
+            failed |= _await(host, {vmid: guests[vmid].link for vmid in group})
         finally:
             for vmid in group:
                 _change(
@@ -82,7 +82,8 @@ def take_over(host: Host, request: Request) -> None:
             host.out.line(f"waiting {pause} s before the next guests")
             host.clock.sleep(pause)
     if failed:
-        raise SiteError(f"the takeover of guest {', '.join(map(str, failed))} has failed")
+        cause = f": {next(iter(failed.values()))}" if len(failed) == 1 else ""
+        raise SiteError(f"the takeover of guest {', '.join(map(str, failed))} has failed{cause}")
 
 
 def resign(host: Host, vmid: int, review: Callable[[Effect], None]) -> None:
@@ -227,16 +228,16 @@ def _requested(link: Link, *, is_live: bool) -> Link:
     return replace(link, ownership=ownership.request(link.ownership), is_live=is_live, problem="")
 
 
-def _await(host: Host, links: dict[int, Link]) -> list[int]:
-    """Return the guests that have failed."""
-    timer, failed = ProgressTimer(clock=host.clock), []
+def _await(host: Host, links: dict[int, Link]) -> dict[int, str]:
+    """Return why guests have failed."""
+    timer, failed = ProgressTimer(clock=host.clock), {}
     while links:
         host.clock.sleep(POLL_SECONDS)
         for vmid in [*links]:
             link = store.read_link(host.cfs, vmid)
             if link is None or link.problem or link.ownership.role not in (Role.OWNER, Role.ARRIVING):
-                host.out.error(f"guest {vmid}: {(link and link.problem) or 'the other site has kept it'}")
-                failed.append(vmid)
+                failed[vmid] = (link.problem if link else "") or "the other site has kept it"
+                host.out.error(f"guest {vmid}: {failed[vmid]}")
             elif link.is_settled and link.is_active:
                 host.out.line(f"guest {vmid} belongs to this site")
             else:

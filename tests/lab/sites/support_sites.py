@@ -68,6 +68,18 @@ def is_running(node, vmid):
     return "status: running" in node.run(["qm", "status", str(vmid)], check=False).stdout
 
 
+def write(node, vmid, key, byte, offset="0", length="4k"):
+    """Write to a stopped VM's disk behind quorate's back."""
+    path = sh(node, f"pvesm path $(qm config {vmid} | sed -n 's/^{key}: \\([^,]*\\).*/\\1/p')").strip()
+    sh(node, f"qemu-io -f {path.rpartition('.')[2]} -c 'write -P {byte} {offset} {length}' {path}")
+
+
+def holds(node, vmid, key, byte):
+    path = sh(node, f"pvesm path $(qm config {vmid} | sed -n 's/^{key}: \\([^,]*\\).*/\\1/p')").strip()
+    argv = ["qemu-io", "-r", "-U", "-f", path.rpartition(".")[2], "-c", f"read -P {byte} 0 4k", path]
+    return node.run(argv, check=False).returncode == 0
+
+
 class SiteVM(CheckingVM):
     """It has the same VMID at both sites. Its ``args`` do not travel, so root sets them on the standby."""
 

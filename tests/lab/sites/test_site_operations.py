@@ -10,7 +10,7 @@ from lab import wait_for
 from lab.cluster import wait_writable
 from lab.guests.debian_container import ensure_busybox_template
 from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
-from tests.lab.sites.support_sites import pair, sh, status, wait_status
+from tests.lab.sites.support_sites import holds, pair, sh, status, wait_status, write
 
 pytestmark = pytest.mark.long
 
@@ -25,18 +25,6 @@ def lab(laboratories):
         upload_template(lab.nodes[0], ensure_busybox_template(), BUSYBOX)
         pair(*lab.nodes, "--target-bridge lan")
         yield lab
-
-
-def write(node, vmid, key, byte, offset="0", length="4k"):
-    """Write to a stopped VM's disk behind quorate's back."""
-    path = sh(node, f"pvesm path $(qm config {vmid} | sed -n 's/^{key}: \\([^,]*\\).*/\\1/p')").strip()
-    sh(node, f"qemu-io -f {path.rpartition('.')[2]} -c 'write -P {byte} {offset} {length}' {path}")
-
-
-def holds(node, vmid, key, byte):
-    path = sh(node, f"pvesm path $(qm config {vmid} | sed -n 's/^{key}: \\([^,]*\\).*/\\1/p')").strip()
-    argv = ["qemu-io", "-r", "-U", "-f", path.rpartition(".")[2], "-c", f"read -P {byte} 0 4k", path]
-    return node.run(argv, check=False).returncode == 0
 
 
 def await_data(node, vmid, key, byte):

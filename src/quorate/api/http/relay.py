@@ -61,7 +61,6 @@ class Relays:
         except (OSError, TimeoutError) as err:
             why = os.strerror(err.errno) if err.errno else "got timeout"
             raise ApiError(500, f"unable to connect to the console at port {port}: {why}") from err
-        self._open += 1
         return Relay(self, reader, writer)
 
     @property
@@ -80,6 +79,9 @@ class Relays:
     async def closing(self) -> None:
         await self._closing.wait()
 
+    def remember(self) -> None:
+        self._open += 1
+
     def forget(self) -> None:
         self._open -= 1
 
@@ -89,6 +91,7 @@ class Relay:
 
     def __init__(self, relays: Relays, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._relays = relays
+        relays.remember()
         self._reader = reader
         self._writer = writer
         self._frames = FrameReader()

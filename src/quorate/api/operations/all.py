@@ -47,6 +47,7 @@ _MODULES: Final = {
     "sdn.networks": "cluster/networks",
     "sites.peers": "cluster/sites",
     "sites.guests": "cluster/sites",
+    "sites.incoming": "cluster/sites",
     "sites.standbys": "nodes/*/sites",
     "cluster.next_id": "cluster/nextid",
     "cluster.config": "cluster/config",

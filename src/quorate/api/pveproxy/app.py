@@ -48,12 +48,14 @@ from quorate.api.pveproxy.clients import client_group
 from quorate.api.pveproxy.events import CONTENT_TYPE, EVENTS_PATH, Hub, Look
 from quorate.api.pveproxy.forward import RequestForwarder
 from quorate.api.pveproxy.request_metrics import OTHER, RequestMetrics
+from quorate.api.pveproxy.site_link import connect_link
 from quorate.api.pveproxy.throttle import LoginThrottle
 from quorate.api.pveproxy.tokens import TokenCache
 from quorate.api.pveproxy.webfiles import MANUAL, WebFiles
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import is_online
+from quorate.config.sites.records import LINK_PATH
 from quorate.schema import ApiError, Context, Proof, Secret
 from quorate.schema.permissions import ROOT
 
@@ -142,6 +144,8 @@ class App:
         if request.path == EVENTS_PATH and request.method == "GET":
             return await self._events(request)
         try:
+            if request.path == LINK_PATH and request.method == "GET" and wants_upgrade(request.headers):
+                return await connect_link(self._settings, self._relays, request.headers)
             address = parse_address(request.path)
         except Refusal as refusal:
             return Outcome(refusal.answer())

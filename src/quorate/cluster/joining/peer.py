@@ -119,17 +119,22 @@ class Peer:
             self._new_ticket({"secret": secret, "node": node}, f"/cluster/config/tokens/{token_id}")
         )
 
-    def call(self, method: str, path: str, params: Mapping[str, object] | None = None) -> Any:
-        """Call and return ``data``; raises PeerError."""
-        form = urlencode({key: _form_value(value) for key, value in (params or {}).items()})
-        target = f"/api2/json{path}"
+    def use_api_token(self, header: str) -> None:
+        self._headers = {"Authorization": header}
+
+    def call(
+        self, method: str, path: str, params: Mapping[str, object] | None = None, *, form: str = "json"
+    ) -> Any:
+        """Call and return ``data``; raises PeerError. ``form``: ``plan`` returns the operation's plan."""
+        target = f"/api2/{form}{path}"
+        query = urlencode({key: _form_value(value) for key, value in (params or {}).items()})
         body = None
         headers = {"Accept": "application/json", "Connection": "close", **self._headers}
         if method in ("POST", "PUT"):
-            body = form.encode()
+            body = query.encode()
             headers["Content-Type"] = "application/x-www-form-urlencoded"
-        elif form:
-            target += f"?{form}"
+        elif query:
+            target += f"?{query}"
         return self._exchange(self._connect(), method, target, body, headers)
 
     def _exchange(

@@ -14,6 +14,10 @@ STANDBY_LOCK: Final = "standby"
 JOB: Final = "0-0"
 """Names the states of all runs to a site. It is the same at both sites, and no guest has the VMID 0."""
 PORT: Final = 8016
+LINK_PATH: Final = "/link/1"
+"""The link's WebSocket, on `PORT`, and for a migration on the API's port."""
+API_SOCKET: Final = "/run/pve-sites/api.sock"
+"""Where ``pveproxy`` passes that WebSocket on."""
 NAME_PATTERN: Final = r"[a-z][a-z0-9-]{0,30}[a-z0-9]"
 DEFAULT_MAX_LOSS: Final = 60
 DEFAULT_KEEP: Final = "keep-hourly=24,keep-daily=14"
@@ -33,13 +37,16 @@ class Site:
     is_invited: bool = False
     """It may dial this site with a token, whichever site has dialed so far."""
     fingerprint: str = ""
-    """SHA-256 of the certificate at those addresses."""
+    """SHA-256 of the certificate at those addresses; empty if a trusted CA has signed it."""
     target_storage: str = ""
     target_bridge: str = ""
     keep: str = ""
     bwlimit: int = 0
     """KiB/s."""
     allows_privileged: bool = False
+    migration: dict[str, Any] = field(default_factory=dict)
+    """Only if the pairing serves one ``remote-migrate``. At the source: its ``task``, and perhaps the
+    ``timeout`` of the shutdown. At the target: its ``user``, ``time`` and authorized ``nics``."""
     extra: dict[str, Any] = field(default_factory=dict)
 
     @property
@@ -91,6 +98,11 @@ class Link:
     def is_active(self) -> bool:
         """Return whether the guest is an ordinary one of this site."""
         return self.ownership.may_run and self.phase == "active"
+
+    @property
+    def is_migration(self) -> bool:
+        """Return whether it serves a ``remote-migrate``, whose site has the link's own ID."""
+        return self.id == self.site
 
     @property
     def is_parked(self) -> bool:

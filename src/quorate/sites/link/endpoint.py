@@ -21,11 +21,12 @@ from typing import Any, Final
 import aiohttp
 from aiohttp import web
 
+from quorate.base.tls_client import client_context
+from quorate.config.sites.records import LINK_PATH
 from quorate.sites.errors import one_line
 from quorate.sites.link.frames import MAX_MESSAGE, ProtocolError
 from quorate.sites.link.streams import Meter, Streams, WebSocket
 
-LINK_PATH: Final = "/link/1"
 PAIR_PATH: Final = "/pair/1"
 RESUME_SECONDS: Final = 900.0
 """Streams survive an outage of this length."""
@@ -49,6 +50,8 @@ def key_digest(key: str) -> str:
 
 def tune(connection: Any) -> None:
     """Set the options of a link's TCP socket. BBR does not take a lost packet for congestion."""
+    if connection.family == socket.AF_UNIX:  # from pveproxy
+        return
     connection.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
     with suppress(OSError):  # the kernel lacks it
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
@@ -159,6 +162,8 @@ class Endpoint:
     async def _dial(self, name: str, peer: _Peer) -> None:
         settings, session = peer.settings, ""
         timeout = aiohttp.ClientTimeout(total=None, connect=CONNECT_SECONDS)
+        pin = bytes.fromhex(settings["fingerprint"])
+        trust = aiohttp.Fingerprint(pin) if pin else client_context()
         async with aiohttp.ClientSession(timeout=timeout) as client:
             for address in cycle(settings["addresses"]):
                 try:
@@ -166,7 +171,7 @@ class Endpoint:
                         connection = await client.ws_connect(
                             f"wss://{address}{LINK_PATH}",
                             headers={"Authorization": f"Bearer {settings['key']}"},
-                            ssl=aiohttp.Fingerprint(bytes.fromhex(settings["fingerprint"])),
+                            ssl=trust,
                             heartbeat=HEARTBEAT_SECONDS,
                             max_msg_size=MAX_MESSAGE,
                             timeout=aiohttp.ClientWSTimeout(ws_close=REDIAL_SECONDS),

@@ -9,6 +9,7 @@ import asyncio
 import json
 import logging
 import os
+import pwd
 import socket
 import ssl
 import sys
@@ -19,7 +20,7 @@ from typing import Final
 from aiohttp import web
 
 from quorate.base.settings import Settings
-from quorate.config.sites.records import PORT
+from quorate.config.sites.records import API_SOCKET, PORT
 from quorate.sites.link.endpoint import CONNECT_SECONDS, Endpoint, tune
 from quorate.sites.link.sockets import LINK_UID, link_socket, listen_at, session_socket
 
@@ -28,6 +29,7 @@ TRAFFIC_ROUNDS: Final = 6
 """The counters alone are printed only every so many rounds."""
 MAX_SETTINGS: Final = 1 << 20
 MAX_NAME: Final = 64
+PROXY_USER: Final = "www-data"
 _BACKLOG: Final = 128
 
 
@@ -38,6 +40,8 @@ def main() -> int:
     with ExitStack() as stack:
         try:
             local = stack.enter_context(listen_at(link_socket(settings), owner=0))
+            proxy = listen_at(settings.at(API_SOCKET), owner=pwd.getpwnam(PROXY_USER).pw_uid)
+            stack.enter_context(proxy)
             listener = _listen(stack, Path(sys.argv[1])) if sys.argv[1:] else None
         except OSError as err:
             print(
@@ -47,7 +51,7 @@ def main() -> int:
         os.setgroups([])
         os.setgid(LINK_UID)
         os.setuid(LINK_UID)
-        asyncio.run(_run(Endpoint(str(session_socket(settings))), local, listener))
+        asyncio.run(_run(Endpoint(str(session_socket(settings))), local, proxy, listener))
     return 0
 
 
@@ -63,15 +67,19 @@ def _listen(stack: ExitStack, certificate: Path) -> tuple[socket.socket, ssl.SSL
 
 
 async def _run(
-    endpoint: Endpoint, local: socket.socket, listener: tuple[socket.socket, ssl.SSLContext] | None
+    endpoint: Endpoint,
+    local: socket.socket,
+    proxy: socket.socket,
+    listener: tuple[socket.socket, ssl.SSLContext] | None,
 ) -> None:
     loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(MAX_SETTINGS)
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     endpoint.configure(**json.loads(await reader.readline() or '{"sites": {}, "invitations": {}}'))
+    runner = web.AppRunner(endpoint.application(), access_log=None, keepalive_timeout=CONNECT_SECONDS)
+    await runner.setup()
+    assert runner.server is not None
+    await loop.create_unix_server(runner.server, sock=proxy)
     if listener is not None:
-        runner = web.AppRunner(endpoint.application(), access_log=None, keepalive_timeout=CONNECT_SECONDS)
-        await runner.setup()
-        assert runner.server is not None
         await loop.create_server(
             runner.server, sock=listener[0], ssl=listener[1], ssl_handshake_timeout=2 * CONNECT_SECONDS
         )

@@ -45,7 +45,9 @@ class LinkKeeper:
                 peers[name] = {"digest": secret.digest, "rate": rate}
             if secret.invitation and host.clock.now() <= secret.expires:
                 invitations[name] = secret.invitation
-        listens = bool(invitations) or any("digest" in each for each in peers.values())  # type: ignore[operator]
+        listens = bool(invitations) or any(
+            name in peers and not (site.addresses or site.migration) for name, site in sites.items()
+        )
         if self._process is not None and (self._process.poll() is not None or listens != self._listens):
             self.stop()
         if self._process is None and host.clock.monotonic() - self._started >= RESTART_SECONDS:

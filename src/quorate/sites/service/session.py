@@ -22,7 +22,7 @@ from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.sites import exchange, messages, pairing
 from quorate.sites.connection import MALFORMED, RUN_SILENCE, Connection
-from quorate.sites.description import Description, accept
+from quorate.sites.description import Description, accept, nics_of
 from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
 from quorate.sites.link.endpoint import MAX_PAIRING
 from quorate.sites.link.sockets import OPEN_SECONDS, connect_to_node, session_socket
@@ -105,6 +105,11 @@ class _Session:
             link_id, epoch = messages.token(fields["link"]), messages.token(fields["epoch"])
             state, report = messages.state(fields["state"]), messages.parse_report(fields["report"])
             description = accept(fields["guest"])
+        if site.migration and (link_id, nics_of(description.options)) != (
+            site.id,
+            site.migration.get("nics"),
+        ):
+            raise SiteError("it accepts only the migration's guest, with the NICs that it had at the start")
         host.cfs.require_quorate()
         links, is_complete = self._links([link_id])
         if link_id in links:
@@ -137,7 +142,7 @@ class _Session:
         with self._connection.parsing():
             link_id, offer = messages.token(fields["link"]), parse_offer(fields["offer"])
         host.cfs.require_quorate()
-        vmid, link = self._links()[0].get(link_id, (0, None))
+        vmid, link = self._links([link_id])[0].get(link_id, (0, None))
         if link is None or (guest := host.cfs.guests()[vmid]).kind != "qemu":
             raise SiteError("it has no standby of that VM")
         if guest.node != host.node:
@@ -151,6 +156,8 @@ class _Session:
             settle(host, vmid)
 
     def _place(self, description: Description, *, is_complete: bool) -> str:
+        if self._site.migration:
+            raise SiteError("the guest's copy was destroyed there")
         if not is_complete:
             raise SiteError("one of its records of guests is damaged: see 'pvesr site status' there")
         if description.is_privileged and not self._site.allows_privileged:

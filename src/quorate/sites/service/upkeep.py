@@ -27,6 +27,7 @@ from quorate.sites.errors import FAILURES, one_line
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.live import arrival
 from quorate.sites.overview import Overview
+from quorate.sites.remote.ending import end_abandoned
 from quorate.sites.service.board import Board
 from quorate.sites.standby import copy as copies, points, rehearsal
 from quorate.sites.standby.copy import Copy
@@ -65,6 +66,8 @@ def run_upkeep(host: Host, board: Board, *, checks_starts: bool) -> None:
         with _between_runs(host, image.vmid, "delete an unneeded image of guest") as is_free:
             if is_free:
                 _free_if_unneeded(host, image)
+    with _logging(host, "end an abandoned migration"):
+        end_abandoned(host)
     with _logging(host, "clean up after a rehearsal"):
         rehearsal.clean_up_if_idle(host)
 

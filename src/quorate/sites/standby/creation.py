@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from functools import partial
 from typing import Final
 
@@ -30,18 +31,20 @@ def create_standby(host: Host, site: Site, link_id: str, description: Descriptio
     if sum(link.site == site.id for link in store.read_links(host.cfs)[0].values()) >= MAX_GUESTS:
         raise SiteError(f"this site has {MAX_GUESTS} guests of that one, which is the limit")
     ensure_pool(host, site)
-    config = ConfigStore(host, vmid := _free_vmid(host, description.vmid), description.kind)
-    link = Link(id=link_id, site=site.id)
-    with (
-        config.lock(),
-        admission(host, vmid, site.pool),
-        lifecycle.joining_pool(partial(_join_pool, host, site.pool, vmid)),
-    ):
+    vmid = _free_vmid(host, description.vmid)
+    return vmid, create_linked(host, site, link_id, vmid, description.kind, site.pool)
+
+
+def create_linked(host: Host, site: Site, link_id: str, vmid: int, kind: str, pool: str | None) -> Link:
+    """As `create_standby`, with this VMID."""
+    config, link = ConfigStore(host, vmid, kind), Link(id=link_id, site=site.id)
+    joining = nullcontext() if pool is None else lifecycle.joining_pool(partial(_join_pool, host, pool, vmid))
+    with config.lock(), admission(host, vmid, pool), joining:
         lifecycle.reserve_vmid(config, STANDBY_LOCK)
         with store.link_lock(host.cfs, vmid):
             store.write_link(host.cfs, vmid, link)
     host.out.line(f"created {config.label} {vmid} as a standby for site '{site.name}'")
-    return vmid, link
+    return link
 
 
 def ensure_pool(host: Host, site: Site) -> None:

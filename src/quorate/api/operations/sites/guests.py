@@ -89,7 +89,7 @@ def _protect(
     host, guests = host_of(ctx), permitted(ctx, vmids, SENDING)
     seconds = None if max_loss is None else duration("max-loss", max_loss, MIN_MAX_LOSS, 86_400)
     request = protection.Request(vmids=guests, site=site, max_loss=seconds, wait=site_wait)
-    plan = _reviewed(ctx, protection.plan(host, request))
+    plan = unless_blocked(ctx, protection.plan(host, request))
 
     def work(_upid: object) -> None:
         for effect in plan.effects:
@@ -127,7 +127,7 @@ def _take_over(
     request = takeover.Request(
         vmids=guests, force=force, online=online, point=moment(point), is_named=bool(vmids)
     )
-    _reviewed(ctx, takeover.plan(host, request))
+    unless_blocked(ctx, takeover.plan(host, request))
     record(ctx.settings, f"takes over {', '.join(map(str, guests))}{' by force' * force}", user=ctx.user)
     return str(
         start_worker(
@@ -165,7 +165,8 @@ def _standbys(host: Host, name: str | None) -> list[str]:
     return [*map(str, links)]
 
 
-def _reviewed(ctx: Context, plan: Plan) -> Plan:
+def unless_blocked(ctx: Context, plan: Plan) -> Plan:
+    """Review a plan, and refuse it if it has blockers."""
     ctx.review(lambda: plan)
     if plan.blockers:
         raise ApiError(

@@ -67,6 +67,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "disk unlink": Entry(f"PUT {_VM}/unlink", ("vmid",)),
     "resize": Entry(f"PUT {_VM}/resize", ("vmid", "disk", "size")),
     "migrate": Entry(f"POST {_VM}/migrate", ("vmid", "target")),
+    "remote-migrate": Entry(f"POST {_VM}/remote_migrate", ("vmid", "target-vmid", "target-endpoint")),
     "unlink": Entry(f"PUT {_VM}/unlink", ("vmid",)),
     "sendkey": Entry(f"PUT {_VM}/sendkey", ("vmid", "key")),
     "clone": Entry(f"POST {_VM}/clone", ("vmid", "newid")),
@@ -78,12 +79,32 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 }
 OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
 """Older aliases of ``disk`` subcommands."""
-NEWER: Final = ("importovf", "import-vm", "move_disk", "reconcile", "check-starts", "confinement")
+NEWER: Final = (
+    "importovf",
+    "import-vm",
+    "move_disk",
+    "reconcile",
+    "check-starts",
+    "confinement",
+    "remote-migrate",
+)
 """Commands that must not make the abbreviations of released ones ambiguous."""
 GROUPS: Final = (
     ("list", "create", "import-vm", "importovf", "destroy", "clone", "template"),
     ("config", "pending", "set", "cloudinit", "showcmd", "unlock", "disk", "resize", "unlink", *OLDER),
-    ("status", "start", "stop", "shutdown", "reboot", "reset", "suspend", "resume", "wait", "migrate"),
+    (
+        "status",
+        "start",
+        "stop",
+        "shutdown",
+        "reboot",
+        "reset",
+        "suspend",
+        "resume",
+        "wait",
+        "migrate",
+        "remote-migrate",
+    ),
     ("snapshot", "listsnapshot", "rollback", "delsnapshot"),
     ("terminal", "monitor", "vncproxy", "sendkey", "guest", "agent", "reconcile", "confinement"),
 )

@@ -58,6 +58,7 @@ ROUTES: Final = {
     "template": Route("POST", "/template", on_guest("VM.Allocate"), planned=True),
     "migrate_vm_precondition": Route("GET", "/migrate", on_guest("VM.Migrate")),
     "migrate_vm": Route("POST", "/migrate", on_guest("VM.Migrate"), planned=True),
+    "remote_migrate_vm": Route("POST", "/remote_migrate", on_guest("VM.Migrate"), planned=True),
     "snapshot": Route("POST", "/snapshot", on_guest("VM.Snapshot")),
     "delsnapshot": Route("DELETE", _SNAPSHOT, on_guest("VM.Snapshot"), planned=True),
     "rollback": Route(

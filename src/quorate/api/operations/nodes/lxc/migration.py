@@ -9,6 +9,7 @@ from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha
 from quorate.api.operations.nodes.guest.power import review_migration
 from quorate.api.operations.nodes.lxc.common import API, checked_host
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT
+from quorate.api.operations.sites import migration as remote
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.container.task import SHUTDOWN_TIMEOUT, blockers
@@ -87,7 +88,19 @@ def _migrate(
         )
 
 
+_RESTART: Final = {
+    "restart": Boolean(description="Allow restarting a running container.", optional=True),
+    "online": Boolean(description="Refused for a running container: use 'restart'.", optional=True),
+    "timeout": Integer(
+        description="Seconds for the shutdown, after which the migration fails.",
+        default=SHUTDOWN_TIMEOUT,
+        minimum=0,
+        optional=True,
+    ),
+}
+
 OPERATIONS: Final = [
+    remote.declare(API, {**_RESTART, "bwlimit": BWLIMIT}),
     API.declare(
         "migrate_vm_precondition",
         "List the nodes to which a container can be migrated, and why not to the others.",
@@ -116,14 +129,7 @@ OPERATIONS: Final = [
         _migrate,
         {
             "target": String(description="Target node.", format="pve-node"),
-            "restart": Boolean(description="Allow restarting a running container.", optional=True),
-            "online": Boolean(description="Refused for a running container: use 'restart'.", optional=True),
-            "timeout": Integer(
-                description="Seconds for the shutdown, after which the migration fails.",
-                default=SHUTDOWN_TIMEOUT,
-                minimum=0,
-                optional=True,
-            ),
+            **_RESTART,
             "target-storage": String(
                 description="For local volumes: one storage, SOURCE:TARGET pairs, or '1' for the same.",
                 joins_items=True,

@@ -15,6 +15,7 @@ from quorate.api.operations.nodes.guest.routes import UPID
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu import root_consent
 from quorate.api.operations.nodes.qemu.common import API
+from quorate.api.operations.sites import migration as remote
 from quorate.base.clock import Clock
 from quorate.cfs.peers import proxmox_nodes
 from quorate.guests.core.config.sizes import parse_size
@@ -242,6 +243,13 @@ def _wrong(errors: dict[str, str]) -> ApiError:
 
 
 OPERATIONS: Final = [
+    remote.declare(
+        API,
+        {
+            "online": Boolean(description="Move a running VM with its memory.", optional=True),
+            "bwlimit": Integer(description="KiB/s after compression; 0: no limit.", minimum=0, optional=True),
+        },
+    ),
     API.declare(
         "migrate_vm_precondition",
         "Where a virtual machine can be migrated to, and what prevents it.",
