@@ -55,7 +55,10 @@ def plan(host: Host, request: Request) -> Plan:
         except SiteError as err:
             blockers.append(sentence(str(err)))
     force = Choice("force", "Do not wait for the other site, and lose what it has not sent.", request.force)
-    return Plan(effects=tuple(effects), blockers=tuple(blockers), choices=(force,))
+    online = Choice("online", "Move running VMs with their memory, without a restart.", request.online)
+    has_vm = any(guest.kind == "qemu" for vmid, guest in host.cfs.guests().items() if vmid in request.vmids)
+    choices = (online, force) if request.online or (has_vm and not request.force) else (force,)
+    return Plan(effects=tuple(effects), blockers=tuple(blockers), choices=choices)
 
 
 def take_over(host: Host, request: Request) -> None:

@@ -1,4 +1,4 @@
-"""Runs the guide to a second site."""
+"""Runs the guides to a second site and to a migration between clusters."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from tests.lab.guide import PAGES, perform, read_guide
 pytestmark = pytest.mark.long
 
 
-def test_guide(new_lab, tmp_path, allow_warnings):
+@pytest.mark.parametrize("page", ["second-site.md", "remote-migration.md"])
+def test_guide(new_lab, tmp_path, allow_warnings, page):
     lab = new_lab(nodes=2)
     for node in lab.nodes:
         wait_writable(node)
         node.mount(tmp_path, "/media/stick")
-    list(perform(lab, read_guide(PAGES / "second-site.md")))
+    list(perform(lab, read_guide(PAGES / page)))

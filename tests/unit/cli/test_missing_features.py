@@ -76,9 +76,9 @@ def test_command_is_refused_by_its_feature(command, feature, tmp_path, capsys):
 
 
 def test_help_names_the_feature(tmp_path, capsys):
-    for words in (["help", "remote-migrate"], ["remote-migrate", "--help"]):
+    for words in (["help", "enroll-efi-keys"], ["enroll-efi-keys", "--help"]):
         assert qm.main(words, Settings(root=tmp_path)) == 255
-        assert "not supported: migration to another cluster (" in capsys.readouterr().err
+        assert "not supported: enrolling newer Secure Boot certificates (" in capsys.readouterr().err
 
 
 def test_option_is_refused_by_its_feature(tmp_path, capsys):

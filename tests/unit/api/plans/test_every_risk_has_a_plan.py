@@ -52,6 +52,7 @@ WITHOUT_PLAN = {
     ],
     "Nodes call it on each other, within an operation that has a plan.": [
         f"POST {NODE}/(readdressed|renamed)",
+        "(PUT|DELETE) /cluster/sites/incoming/{vmid}",
     ],
     "The firewall simulates each change, and defers or rolls back one that locks out the caller.": [
         ".*/firewall/.*",
