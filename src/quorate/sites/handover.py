@@ -48,7 +48,7 @@ def hand_over(guest: Guest, link: Link) -> None:
             guest.config.check_lock(guest.config.read())
             has_caught_up = _catch_up(guest, site, link)
             if link.is_live and not guest.is_stopped():
-                if guest.kind != "qemu":
+                if not KINDS[guest.kind].moves_live:
                     raise SiteError("only a VM can move while it runs")
                 if not has_caught_up:
                     raise SiteError("it writes to its disks faster than the link carries it: try again later")

@@ -24,6 +24,7 @@ from quorate.guests.start.remote import check_on
 from quorate.node.host import Host
 from quorate.schema.plans import Choice, Effect, Kind, Plan, note, sentence
 from quorate.sites.errors import SiteError
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.live.offer import standby_blockers
 from quorate.sites.overview import GuestState, Overview, time_text
 from quorate.sites.standby.point_data import find_point
@@ -56,7 +57,7 @@ def plan(host: Host, request: Request) -> Plan:
             blockers.append(sentence(str(err)))
     force = Choice("force", "Do not wait for the other site, and lose what it has not sent.", request.force)
     online = Choice("online", "Move running VMs with their memory, without a restart.", request.online)
-    has_vm = any(guest.kind == "qemu" for vmid, guest in host.cfs.guests().items() if vmid in request.vmids)
+    has_vm = any(KINDS[each.kind].moves_live for v, each in host.cfs.guests().items() if v in request.vmids)
     choices = (online, force) if request.online or (has_vm and not request.force) else (force,)
     return Plan(effects=tuple(effects), blockers=tuple(blockers), choices=choices)
 
@@ -136,7 +137,7 @@ def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> Gue
 
 
 def _check_live(host: Host, guest: GuestState, request: Request) -> None:
-    if guest.kind == "qemu":
+    if KINDS[guest.kind].moves_live:
         conf = ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current.values
         if blockers := [*standby_blockers(conf, guest.link.dropped)]:
             raise SiteError(f"guest {guest.vmid} cannot move while it runs: {'; '.join(blockers)}")
@@ -145,7 +146,7 @@ def _check_live(host: Host, guest: GuestState, request: Request) -> None:
 
 
 def _is_live(request: Request, guest: GuestState) -> bool:
-    return request.online and guest.kind == "qemu"
+    return request.online and KINDS[guest.kind].moves_live
 
 
 def _effects(host: Host, request: Request, guest: GuestState) -> list[Effect]:

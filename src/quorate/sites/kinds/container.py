@@ -38,6 +38,7 @@ class ContainerKind:
     required_keys: Collection[str] = (options.ROOTFS,)
     disk_label = "a container's image"
     has_bitmaps = False
+    moves_live = False
     leaves_paths_out = True
 
     def set_option(self, section: KeyValues, key: str, value: str | None) -> None:

@@ -44,6 +44,8 @@ class GuestKind(Protocol):
     required_keys: Collection[str]
     disk_label: str
     has_bitmaps: bool
+    moves_live: bool
+    """A running guest can move with its memory."""
     leaves_paths_out: bool
     """A path of the node among its disks stays behind, instead of being refused."""
 

@@ -42,6 +42,7 @@ class VmKind:
     required_keys: Collection[str] = ()
     disk_label = "a VM's disk"
     has_bitmaps = True
+    moves_live = True
     leaves_paths_out = False
 
     def options(self, section: KeyValues) -> dict[str, str]:

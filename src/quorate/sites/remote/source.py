@@ -35,6 +35,7 @@ from quorate.sites.connection import MALFORMED
 from quorate.sites.description import Description, Disk, describe, nics_of
 from quorate.sites.errors import FAILURES, SiteError, one_line
 from quorate.sites.invitation import with_port
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.link.endpoint import key_digest
 from quorate.sites.live.offer import owner_blockers, standby_blockers
 from quorate.sites.remote import ending
@@ -76,6 +77,7 @@ class Migration:
         self._peer.use_api_token(request.token)
         self._id, self._key = secrets.token_hex(16), secrets.token_hex(16)
         """The ID is that of the link, and of the site at either end."""
+        self._moves_live = KINDS[guest.kind].moves_live
         self._path = f"{PATH}/{request.target_vmid}"
 
     def plan(self) -> Plan:
@@ -88,7 +90,7 @@ class Migration:
             blockers += _parsed(lambda: [f"At the target: {one_line(each)}" for each in theirs["blockers"]])
         behind = ", ".join([*description.dropped, *self._data_left(file)])
         effects = [note(f"guest {vmid} arrives without: {behind}", vmid)] if behind else []
-        if self._guest.kind != "qemu" and not self._guest.is_stopped():
+        if not self._moves_live and not self._guest.is_stopped():
             effects.append(Effect(Kind.STOP, f"guest {vmid}", f"Container {vmid} is restarted.", vmid))
         if request.deletes:
             text = f"Guest {vmid} is destroyed here, once the target has it."
@@ -138,9 +140,9 @@ class Migration:
             if not entry.volume.startswith("/"):
                 yield f"'{entry.key}' would stay behind: remove its option replicate=0, or detach it"
         if not guest.is_stopped() and not self._request.may_run:
-            option = "--online" if guest.kind == "qemu" else "--restart"
+            option = "--online" if self._moves_live else "--restart"
             yield f"guest {vmid} is running: use {option}"
-        elif not guest.is_stopped() and guest.kind == "qemu":
+        elif not guest.is_stopped() and self._moves_live:
             yield from (*owner_blockers(values), *standby_blockers(description.options, description.dropped))
         if self._request.deletes and is_true(values.get("protection")):
             yield f"guest {vmid} is protected, so it cannot be deleted here"

@@ -24,6 +24,7 @@ from quorate.sites import exchange, messages, pairing
 from quorate.sites.connection import MALFORMED, RUN_SILENCE, Connection
 from quorate.sites.description import Description, accept, nics_of
 from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.link.endpoint import MAX_PAIRING
 from quorate.sites.link.sockets import OPEN_SECONDS, connect_to_node, session_socket
 from quorate.sites.live import arrival
@@ -143,7 +144,7 @@ class _Session:
             link_id, offer = messages.token(fields["link"]), parse_offer(fields["offer"])
         host.cfs.require_quorate()
         vmid, link = self._links([link_id])[0].get(link_id, (0, None))
-        if link is None or (guest := host.cfs.guests()[vmid]).kind != "qemu":
+        if link is None or not KINDS[(guest := host.cfs.guests()[vmid]).kind].moves_live:
             raise SiteError("it has no standby of that VM")
         if guest.node != host.node:
             self._relay(guest.node, fields)

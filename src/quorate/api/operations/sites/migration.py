@@ -48,6 +48,7 @@ def _migrate(
 ) -> str:
     from quorate.api.operations.sites.guests import unless_blocked
     from quorate.firewall.temporary import allow_server
+    from quorate.sites.kinds.table import KINDS
     from quorate.sites.remote.source import Migration, Request
 
     if deletes := values.get("delete", False):
@@ -61,7 +62,7 @@ def _migrate(
         fingerprint=target_endpoint.get("fingerprint"),
         storages=_map("target-storage", values["target_storage"]),
         bridges=_map("target-bridge", values["target_bridge"]),
-        may_run=values.get("online" if api.kind == "qemu" else "restart", False),
+        may_run=values.get("online" if KINDS[api.kind].moves_live else "restart", False),
         deletes=deletes,
         bwlimit=allowed_speed(
             limit, [], Usual.of(host).speeds, free=bandwidth_limit(ctx, limit).unrestricted

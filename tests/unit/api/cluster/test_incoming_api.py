@@ -1,0 +1,106 @@
+"""What another cluster's token may do through ``/cluster/sites/incoming``, and how a migration's link ends."""
+
+import json
+from dataclasses import replace
+from urllib.parse import urlencode
+
+import pytest
+
+from quorate.cfs.sites import store
+from quorate.config.sites.ownership import Ownership, Role
+from quorate.config.sites.records import MIGRATING, Link, Site
+from quorate.schema import ApiError
+from quorate.sites.description import Description, Disk
+from quorate.sites.remote import ending
+from tests.support.guests.vm_api import api as api
+from tests.unit.api.cluster.replacing_client import client as client
+
+ID, USER = "c" * 32, "mover@pve"
+NIC = "virtio=BC:24:11:00:00:01,bridge=lan"
+VM = Description(kind="qemu", vmid=7, options={"net0": NIC}, disks={"0": Disk("scsi0", 1, "far", "")})
+END = f"DELETE /cluster/sites/incoming/200 link={ID}&discard=1"
+
+
+@pytest.fixture
+def host(client, monkeypatch):
+    monkeypatch.setattr("quorate.sites.protection.nodes_without_sites", lambda _: [])
+    monkeypatch.setattr(ending, "flush", lambda _: None)
+    grants = {
+        "/": "Sys.Incoming",
+        "/vms": "VM.Allocate",
+        "/storage/disks": "Datastore.AllocateSpace",
+        "/sdn/zones/localnetwork/dmz/5": "SDN.Use",
+    }
+    for name in (USER, "other@pve"):
+        client.run(f"POST /access/users userid={name}")
+    for number, (path, privilege) in enumerate(grants.items()):
+        client.run(f"POST /access/roles roleid=R{number}&privs={privilege}")
+        client.run(f"PUT /access/acl path={path}&users={USER},other@pve&roles=R{number}")
+    return client.host
+
+
+def offer(client, guest, **changes):
+    values = {"vmid": 200, "link": ID, "key-digest": "d" * 64, "guest": json.dumps(guest.to_json())}
+    values |= {"target-storage": "far:disks", "target-bridge": "lan:dmz", "shared": "none", **changes}
+    client.run(f"{USER} POST /cluster/sites/incoming {urlencode(values)}")
+
+
+def tagged(tag):
+    return replace(VM, options={"net0": f"{NIC},tag={tag}"})
+
+
+@pytest.mark.parametrize(
+    ("guest", "changes", "status"),
+    [
+        (tagged(6), {}, 403),
+        (VM, {}, 403),
+        (tagged(5), {"target-storage": "far:disks,unused:local"}, 403),
+        (tagged(5), {"target-storage": "1"}, 400),
+        (tagged(5), {"target-bridge": "dmz"}, 400),
+        (tagged(5), {"target-bridge": "wan:dmz"}, 400),
+        (replace(VM, kind="lxc", options={}, disks={"0": Disk("rootfs", 1, "far", "")}), {}, 403),
+    ],
+)
+def test_token_gets_only_its_networks_and_storages_and_no_privileged_container(
+    client, host, guest, changes, status
+):
+    with pytest.raises(ApiError) as error:
+        offer(client, guest, **changes)
+    assert error.value.status == status
+    assert (store.read_sites(host.cfs), 200 in host.cfs.guests_fresh()) == ({}, False)
+
+
+def test_only_the_migrations_user_discards_its_copy(client, host):
+    offer(client, tagged(5))
+    assert store.read_sites(host.cfs)["migration-200"].migration["nics"] == tagged(5).options
+    client.run(f"other@pve {END}", f"{USER} {END.replace(ID, 'e' * 32)}")
+    assert 200 in host.cfs.guests_fresh()
+    client.run(f"{USER} {END}")
+    assert (store.read_sites(host.cfs), 200 in host.cfs.guests_fresh()) == ({}, False)
+
+
+def test_guest_that_has_arrived_is_never_discarded(client, host):
+    offer(client, tagged(5))
+    owner = Ownership(role=Role.OWNER, epoch=ID)
+    store.change_link(host.cfs, 200, ID, lambda old: replace(old, ownership=owner, phase="active"))
+    client.run(f"{USER} {END}")
+    assert 200 in host.cfs.guests_fresh()
+    assert (store.read_sites(host.cfs), store.read_link(host.cfs, 200)) == ({}, None)
+
+
+@pytest.mark.parametrize(
+    ("state", "phase"),
+    [
+        (Ownership(role=Role.RELEASED, request=1), "parked"),
+        (Ownership(role=Role.RELEASED, request=1), MIGRATING),
+        (Ownership(role=Role.OWNER, request=1), "active"),
+        (Ownership(role=Role.OWNER), "halting"),
+    ],
+)
+def test_source_keeps_the_link_while_the_target_may_get_the_guest(host, state, phase):
+    site = Site(name=ending.site_name(100), id=ID, migration={"task": "any"})
+    store.write_site(host.cfs, site.name, site)
+    host.cfs.write("nodes/n1/qemu-server/100.conf", b"name: web\n")
+    store.write_link(host.cfs, 100, Link(id=ID, site=ID, ownership=state, phase=phase, is_sending=True))
+    assert ending.end_at_source(host, 100, site) is ending.Outcome.UNDECIDED
+    assert (store.read_link(host.cfs, 100).ownership, [*store.read_sites(host.cfs)]) == (state, [site.name])
