@@ -1,4 +1,4 @@
-"""What another cluster's token may do through ``/cluster/sites/incoming``, and how a migration's link ends."""
+"""What a token of another cluster may do in ``/cluster/sites/incoming``, and how its link ends."""
 
 import json
 from dataclasses import replace
