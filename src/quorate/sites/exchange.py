@@ -69,7 +69,7 @@ def absorb(host: Host, vmid: int, link: Link, theirs: Report, view: PeerView) ->
             clearance.add_mark(host.settings, clearance.mark_of(new))
             return replace(new, is_sending=not new.is_migration, should_start=view.should_start, problem="")
         if old.ownership.role is Role.ARRIVING and new.ownership.role is Role.STANDBY:
-            return replace(new, problem=f"the other site refuses: {view.problem or 'try again'}")
+            return replace(new, problem=f"the other site refuses: {view.refusal or 'try again'}")
         if new.ownership.request not in (0, old.ownership.request):
             return replace(new, is_live=view.is_live)
         return new
@@ -91,7 +91,7 @@ def _view(vmid: int, link: Link, node: str, statuses: Mapping[str, NodeStatus], 
         return max(0, math.ceil((now - time) / unit) * unit) if time else -1
 
     status = statuses.get(node, NodeStatus())
-    view = PeerView(vmid=vmid, is_offline=node not in statuses, problem=link.problem)
+    view = PeerView(vmid=vmid, is_offline=node not in statuses)
     if link.ownership.role in (Role.OWNER, Role.RELEASED):
         sent = status.sent.get(link.id, {})
         return replace(
@@ -99,7 +99,8 @@ def _view(vmid: int, link: Link, node: str, statuses: Mapping[str, NodeStatus], 
             is_sending=link.is_sending,
             should_start=link.should_start,
             max_loss=link.max_loss,
-            problem=link.problem or sent.get("error", ""),
+            problem=sent.get("error", ""),
+            refusal=link.problem,
             state=sent.get("state", ""),
             age=age(sent.get("time")),
         )

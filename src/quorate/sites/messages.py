@@ -41,6 +41,8 @@ class PeerView:
     """With a request: it is for the running guest."""
     max_loss: int = DEFAULT_MAX_LOSS
     problem: str = ""
+    refusal: str = ""
+    """An owner: why the last move has failed. It does not concern the standby's health."""
     state: str = ""
     """An owner: the last one that it has sent. A standby: the one that its disks have."""
     age: int = -1

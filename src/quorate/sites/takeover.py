@@ -154,7 +154,8 @@ def _effects(host: Host, request: Request, guest: GuestState) -> list[Effect]:
     subject, lacks = f"guest {vmid}", ", ".join(link.dropped)
     notes = [note(f"here, guest {vmid} lacks: {lacks}", vmid)] if lacks and not link.ownership.may_run else []
     if _is_live(request, guest):
-        return [note(f"guest {vmid} continues here with its memory, after a short pause", vmid), *notes]
+        text = f"Guest {vmid} continues here without loss; if it runs, with its memory after a short pause."
+        return [Effect(Kind.CHANGE, subject, text, vmid), *notes]
     if not request.force:
         return [
             Effect(

@@ -92,7 +92,8 @@ class SiteVM(CheckingVM):
         return f"{guest} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
 
     def boot(self, node, *disks, **options):
-        self.create(node, cpu="qemu64", **{f"virtio{n}": disk for n, disk in enumerate(disks)}, **options)
+        options |= {f"virtio{n}": disk for n, disk in enumerate(disks)}
+        self.create(node, cpu="host" if self.kvm else "qemu64", **options)
         self.start(node)
 
     def protect(self, home, away, options=""):

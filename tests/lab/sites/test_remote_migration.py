@@ -46,8 +46,8 @@ def endpoint(lab):
     for number, (path, privilege) in enumerate(grants.items()):
         sh(target, f"pveum role add R{number} --privs {privilege}")
         sh(target, f"pveum acl modify {path} --users mover@pve --roles R{number}")
-    token = json.loads(sh(target, "pveum user token add mover@pve t --privsep 0 --output-format json"))
-    parts = f"apitoken=PVEAPIToken=mover@pve!t={token['value']},fingerprint={sh(target, FINGERPRINT).strip()}"
+    token = json.loads(sh(target, "pveum user token add mover@pve move --privsep 0 --output-format json"))
+    parts = f"apitoken=PVEAPIToken=mover@pve!move={token['value']},fingerprint={sh(target, FINGERPRINT).strip()}"
     return f"'host={target.address()},{parts}'"
 
 
@@ -101,7 +101,7 @@ def test_refusals_change_nothing(lab, endpoint):
     sh(source, f"qm create 103 {VM}")
     sh(source, "qm set 103 --scsi1 local:0.01,format=qcow2; qm set 103 --delete scsi1")
     sh(target, "qm create 300")
-    wrong_token = endpoint.replace("mover@pve!t=", "mover@pve!t=0")
+    wrong_token = endpoint.replace("mover@pve!move=", "mover@pve!move=0")
     for arguments, cause in (
         (f"300 {endpoint} {MAPS}", "choose another VMID"),
         (f"301 {endpoint} {MAPS} --delete", "would destroy what stays behind (unused0)"),

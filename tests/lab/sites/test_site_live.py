@@ -12,6 +12,7 @@ from lab.cluster import wait_writable
 from lab.guests.checking_guest import kvm_runs_guest
 from tests.lab.sites.support_sites import DISK, SiteVM, is_running, pair, sh, wait_status
 from tests.lab.storage.support_moves import PACE, TASK_SECONDS
+from tests.lab.storage.support_vm_life import install_swtpm
 
 pytestmark = pytest.mark.long
 
@@ -21,6 +22,7 @@ def lab(laboratories):
     with laboratories.lab(nodes=2) as lab:
         for node in lab.nodes:
             wait_writable(node)
+            install_swtpm(node)
             sh(node, "ip link add lan type bridge; ip link set lan up")
         pair(*lab.nodes, "--target-bridge lan")
         yield lab

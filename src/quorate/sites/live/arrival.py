@@ -114,9 +114,8 @@ def _launch(host: Host, vmid: int, site: str, link: Link, offer: Offer) -> int:
     if offer.model:
         own, lacking = processors.own_flags(host), processors.missing(host, offer.model, offer.flags)
         if lacking := processors.with_flags(lacking, hardware.cpu, offer.flags, own):
-            raise SiteError(
-                processors.refusal(offer.model, host.node, lacking, {host.node: own, "its node": offer.flags})
-            )
+            nodes = {host.node: own, f"site '{site}'": offer.flags}
+            raise SiteError(processors.refusal(offer.model, host.node, lacking, nodes))
     with config_lock(host, vmid):
         conf = {key: value for key, value in read_config(host, vmid).current.values.items() if key != "lock"}
         if blockers := [*standby_blockers(conf, link.dropped)]:
