@@ -136,7 +136,7 @@ def run(arguments: argparse.Namespace) -> int:
     if "networks" in parts:
         _try("networks", lambda: networks(next(iter(figures.values())), arguments.rounds, _say))
     if "sites" in parts:
-        _try("sites", lambda: sites(next(iter(figures.values())), arguments.rounds, _say))
+        _try("sites", lambda: sites(next(iter(figures.values())), arguments.rounds, _say, arguments.only))
     if "scrape" in parts:
         _try("scrape", lambda: scrape(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:
