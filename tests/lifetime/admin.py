@@ -1,7 +1,10 @@
 """Chooses the next steps: work on a guest, a fault, or a repair that the guides describe. No I/O."""
 
-from tests.lifetime.operations import OPERATIONS, SHARED, places
+from tests.lifetime import site_admin
+from tests.lifetime.operations import SHARED, places
+from tests.lifetime.site_operations import OPERATIONS, choices
 from tests.lifetime.steps import EVERYWHERE, Step
+from tests.lifetime.view import AWAY
 from tests.lifetime.world import NODES
 
 SERVICES = ("corosync", "pve-cluster", "pvestatd", "pvescheduler", "qmeventd", "pve-ha-crm", "pve-ha-lrm")
@@ -22,7 +25,8 @@ def with_outage(rng, world, durations, step):
     """Return the step, or sometimes an outage in its middle or in its place, or a shutdown of all nodes."""
     if world.down or step.interrupt:
         return step
-    if not (world.maintenance or world.drained or world.full) and rng.random() < BLACKOUT_RATE:
+    is_cut_off = world.has_site and not world.has_contact  # its guests would rightly wait for the other site
+    if not (world.maintenance or world.drained or world.full or is_cut_off) and rng.random() < BLACKOUT_RATE:
         return Step("blackout", (rng.choice(NODES), rng.choice(["cluster", "cluster", "each"])))
     is_timed = step.name in durations and OPERATIONS[step.name].is_task and step.args[0] in world.guests
     if rng.random() >= OUTAGE_RATE * (2 if is_timed else 1):
@@ -30,6 +34,7 @@ def with_outage(rng, world, durations, step):
     (seconds,) = rng.choices(list(OUTAGES), OUTAGES.values())
     if is_timed:
         where = rng.choice([EVERYWHERE, world.view.guests[step.args[0]].node])
+        where = EVERYWHERE if where == AWAY else where
         delay = round(durations[step.name] * rng.uniform(0.2, 0.9), 2)
         return step._replace(interrupt=f"{where}-{seconds}s", delay=delay)
     node = rng.choice([*NODES, *[seen.node for seen in reachable(world) if seen.requested] * 3])
@@ -50,11 +55,17 @@ def next_step(rng, world, durations, last=None):
     if (others := list(_bystander_steps(world))) and rng.random() < BYSTANDER_RATE:
         return rng.choice(others)
     step = _creation(rng, world)
+    if step is None and world.has_site:
+        step = site_admin.next_step(rng, world, reachable(world))
     if step is None and (rng.random() < FAULT_RATE or not reachable(world)):
         return _fault(rng, world)
     step = step or _protection(rng, world) or _work(rng, world)
-    if OPERATIONS[step.name].is_task and step.name in durations and rng.random() < INTERRUPT_RATE:
-        how = rng.choice(["stop", "stop", "kill", "kill", *["power"] * (not world.down)])
+    if step.name in durations and OPERATIONS[step.name].is_task and rng.random() < INTERRUPT_RATE:
+        seen = world.view.guests.get(step.args[0])
+        has_power = not world.down and (seen is None or world.is_up(seen.node))
+        how = rng.choice(
+            ["stop", "stop", "kill", "kill", *["power"] * has_power, *site_admin.interrupts(world, seen)]
+        )
         return step._replace(interrupt=how, delay=round(durations[step.name] * rng.uniform(0.4, 1), 2))
     return step
 
@@ -70,7 +81,9 @@ def _stranded(world):
 
 def reachable(world):
     return [
-        seen for vmid, seen in world.view.guests.items() if vmid in world.guests and seen.node != world.down
+        seen
+        for vmid, seen in world.view.guests.items()
+        if vmid in world.guests and world.is_up(seen.node) and not seen.is_moving
     ]
 
 
@@ -106,6 +119,7 @@ def repairs(world):
 
 
 def healing(world):
+    yield from site_admin.healing(world)
     if world.down:
         yield Step("return", (world.down,))
     if world.full and world.down not in world.full:
@@ -154,13 +168,14 @@ def _protection(rng, world):
         return None
     blocked = {world.down, *world.full[:1]}
     guests = [seen for seen in reachable(world) if not seen.lock and seen.job.get("target") not in blocked]
+    guests = [seen for seen in guests if seen.node != AWAY]
     for seen in sorted(guests, key=lambda seen: (not seen.job, rng.random())):
         name = "protect" if not seen.job else "replicate" if seen.requested else "manage"
         name = "manage" if _uses(seen, "ceph") else name
         if name == "protect" and not _uses(seen, "shared") and rng.random() < ONE_COMMAND_RATE:
             name = "ha-protect"
-        if not is_protected(seen) and (choices := OPERATIONS[name].choices(world, seen)):
-            return Step(name, (seen.vmid, *rng.choice(choices))) if rng.random() < 0.6 else None
+        if not is_protected(seen) and (possible := choices(world, seen, name)):
+            return Step(name, (seen.vmid, *rng.choice(possible))) if rng.random() < 0.6 else None
     return None
 
 
@@ -174,7 +189,7 @@ def _work(rng, world):
     (seen,) = rng.choices(guests, [2 if is_protected(each) else 1 for each in guests])
     if due := [step for step in repairs(world) if step.guests[0] == seen.vmid]:
         return due[0]
-    possible = {name: found for name, each in OPERATIONS.items() if (found := each.choices(world, seen))}
+    possible = {name: found for name in OPERATIONS if (found := choices(world, seen, name))}
     (name,) = rng.choices(list(possible), [OPERATIONS[name].weight for name in possible])
     return Step(name, (seen.vmid, *rng.choice(possible[name])))
 
@@ -205,7 +220,7 @@ def _fault(rng, world):
     guests = reachable(world)
     node = rng.choice([*NODES, *[seen.node for seen in guests if seen.requested] * 3])
     steps = _node_faults(node)
-    steps += [Step("restart", (node, rng.choice(SERVICES)))] * 2
+    steps += [Step("restart", (node, rng.choice(SERVICES + ("pve-sites",) * 2 * world.has_site)))] * 2
     if not world.maintenance and node != world.drained:
         steps.append(Step("maintenance", (node, "enable")))
     if not (world.maintenance or world.drained or world.full):

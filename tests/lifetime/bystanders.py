@@ -97,7 +97,11 @@ class Bystanders:
         gone = []
         for node in nodes:
             own = [each for each in self._digests if each.node == node]
-            lines = [_LISTINGS[name] for name in self._storages if name in _LISTINGS]
+            lines = [
+                _LISTINGS[name]
+                for name in site.storages_on(self._lab.node(node), self._storages)
+                if name in _LISTINGS
+            ]
             lines += [f"{each.test} || echo gone {number}" for number, each in enumerate(own)]
             said = site.sh(self._lab.node(node), "; ".join(lines)).stdout.splitlines() if own else ()
             gone += [own[int(line.split()[1])] for line in said if line.startswith("gone ")]

@@ -4,11 +4,12 @@ import json
 import re
 
 from lab import WaitTimeoutError, wait_for
-from tests.lifetime import admin, site
+from tests.lifetime import admin, site, site_admin
 from tests.lifetime.identities import LIST_FILES, undeclared
 from tests.lifetime.model import ViolationError
 from tests.lifetime.operations import SHARED
 from tests.lifetime.steps import Step
+from tests.lifetime.view import AWAY
 
 REPAIR_ROUNDS = 6
 REPLICATION_SECONDS = 240
@@ -25,11 +26,14 @@ def finish(player, play):
             play(step)
     for step in list(admin.repairs(world)):
         player.report(step.guests[0], ViolationError(4, f"'{step}' does not repair it"))
-    for check in (_runs, _is_connected, _replicates, _keeps_lost_writes):
+    checks = (_comes_home, _runs, _is_connected, _replicates, _keeps_lost_writes, _leaves_the_site)
+    for check in checks:
         for vmid in list(world.guests):
             with player.judging(vmid):
                 if vmid in world.guests:
                     check(player, play, world.view.guests[vmid])
+    for step in site_admin.discards(world):
+        play(step)
     for node in player.lab.nodes:
         _check_leftovers(player, node)
     with player.judging(""):
@@ -40,6 +44,30 @@ def finish(player, play):
 
 def _has_reservations(player):
     return '"pid"' in site.sh(player.lab.nodes[0], "cat /etc/pve/pool-usage/claims.json", check=False).stdout
+
+
+def _comes_home(player, play, seen):
+    if seen.node == AWAY:
+        error = play(Step("site-protect", (seen.vmid,))) or play(Step("takeover", (seen.vmid,)))
+        if player.world.view.guests[seen.vmid].node == AWAY:
+            raise ViolationError(10, f"it cannot return to its first site: {error}")
+
+
+def _leaves_the_site(player, play, seen):
+    """Afterwards nothing of the sites may be left, which `_check_leftovers` sees."""
+    if not seen.link:
+        return
+    vmid = seen.vmid
+    if not seen.link["is_sending"] and (error := play(Step("site-protect", (vmid,)))):
+        raise ViolationError(10, f"it cannot be sent again: {error}")
+    play(Step("catch-up", (vmid,)))
+    if vmid in player.world.guests:
+        _check_records(player, player.lab.node(AWAY), [vmid])
+        _check_records(player, player.lab.node(seen.node), [vmid])
+        player.run(seen.node, f"pvesr site drop-points {vmid}")
+        play(Step("site-unprotect", (vmid,)))
+        play(Step("site-discard", (vmid,)))
+        _await(player, lambda: not player.look().guests[vmid].link, "its link outlives its standby")
 
 
 def _runs(player, play, seen):
@@ -122,7 +150,7 @@ def _keeps_lost_writes(player, _play, seen):
         own = [
             each
             for each in site.ask(node, "volumes", *player.world.storages)
-            if _owner(each) == seen.vmid and ".staging" not in each
+            if _owner(each) == seen.vmid and "staging" not in each
         ]
         if missing := serials - set(site.ask(node, "writes_in", *own)):
             raise ViolationError(
@@ -135,8 +163,9 @@ def _keeps_lost_writes(player, _play, seen):
 
 def _check_leftovers(player, node):
     said = player.run(node.name, "pvecm doctor --timeout 90").stdout
-    guests = player.look().guests
-    for volume in site.ask(node, "volumes", *player.world.storages):
+    view = player.look()
+    guests = view.away if node.name == AWAY else view.guests
+    for volume in site.volumes_on(node, player.world.storages):
         seen = guests.get(_owner(volume))
         is_used = seen and volume in seen.volumes and (seen.node == node.name or volume.startswith(SHARED))
         is_replica = seen and seen.job and volume in seen.replicas.get(node.name, {}).get("volumes", ())
@@ -145,14 +174,18 @@ def _check_leftovers(player, node):
         if not (is_used or is_replica or is_staging or volume in said):
             text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"
             player.report(_owner(volume), ViolationError(4, text))
-    for path in undeclared(site.sh(node, LIST_FILES, check=False).stdout.splitlines(), guests):
-        player.report("", ViolationError(7, f"the table of the guests' records lacks {path}"))
+    _check_records(player, node, guests)
     if node.has_own_kernel and (
         found := player.run(node.name, "grep -ls 1 /sys/block/*/dm/suspended").stdout
     ):
         player.report("", ViolationError(4, f"{node.name} has suspended devices: {found}"))
     if crash := re.search(r"(?m)^.*\n.*Traceback \(most recent(.*\n?){1,40}", node.journal()):
         player.report("", ViolationError(4, f"a service has crashed: {crash[0]}"))
+
+
+def _check_records(player, node, vmids):
+    for path in undeclared(site.sh(node, LIST_FILES, check=False).stdout.splitlines(), vmids):
+        player.report("", ViolationError(7, f"the table of the guests' records lacks {path}"))
 
 
 def _owner(volume):

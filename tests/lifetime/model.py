@@ -33,6 +33,10 @@ def visible(state):
     return {serial for disk in state.values() for serial in slots_of(disk)} - {0}
 
 
+def _shown(state):
+    return {key: slots_of(disk) for key, disk in state.items()}
+
+
 def _distinct(states):
     return list({tuple(sorted(state.items())): state for state in states}.values())
 
@@ -57,6 +61,12 @@ class Guest:
     """By failed node: the writes that were on it, until a read shows which of them are missing."""
     owed: dict = field(default_factory=dict)
     """By node: the writes that a failover left there, which it has to keep."""
+    moments: list = field(default_factory=list)
+    """The states that its standby may have, oldest first."""
+    before_force: set = field(default_factory=set)
+    """The writes before a forced takeover, until a read shows which of them are missing."""
+    unsent: set = field(default_factory=set)
+    """The writes that a forced takeover left at the other site, which that has to keep."""
 
     def change(self, states, *, sure):
         """Without ``sure`` the command has failed, and may or may not have had its effect."""
@@ -64,6 +74,29 @@ class Guest:
 
     def write(self, key, write):
         self.states = [{**state, key: (*state[key], write)} for state in self.states]
+        self.note_moments()
+
+    def note_moments(self, states=None):
+        """Allow the standby to have these states, by default the present ones."""
+        states = states or self.states
+        if self.moments[-len(states) :] != states:
+            self.moments += states
+
+    def take_by_force(self):
+        """Continue from the standby, which has any state since it was last read."""
+        self.before_force = set.intersection(*map(visible, self.states))
+        self.at_risk.clear()
+        self.states = _distinct([*self.moments, *self.states])
+
+    def see_standby(self, slots):
+        """Judge the slots of each of the standby's disks; return whether it has the present state."""
+        shown = [_shown(state) for state in self.moments]
+        if slots not in shown:
+            newest = " or ".join(map(str, shown[:-4:-1]))
+            raise ViolationError(10, f"the standby holds {slots}, not a moment such as {newest}")
+        del self.moments[: shown.index(slots)]
+        self.note_moments()
+        return slots in map(_shown, self.states)
 
     def release(self):
         """Allow that the present disks turn up as unused ones."""
@@ -100,7 +133,7 @@ class Guest:
 
     def see_disks(self, slots):
         """Judge the slots of each disk; return whether a failover has lost writes."""
-        shown = [{key: slots_of(disk) for key, disk in state.items()} for state in self.states]
+        shown = [_shown(state) for state in self.states]
         if slots not in shown:
             raise ViolationError(1, f"the disks hold {slots}, not {' or '.join(map(str, shown[:4]))}")
         self.states = [state for state, each in zip(self.states, shown, strict=True) if each == slots]
@@ -108,4 +141,6 @@ class Guest:
         for node, serials in list(lost.items())[:1]:  # a second failed node may never have had them
             self.owed.setdefault(node, set()).update(serials)
         self.at_risk.clear()
+        self.unsent |= self.before_force - visible(self.states[0])
+        self.before_force = set()
         return any(lost.values())

@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from pathlib import Path
 SLOTS, STRIDE, BLOCK = 8, 256 << 10, 64 << 10
 """Write number N fills slot N % SLOTS of a VM's disk, or of a file in a container's volume."""
 GARBAGE = -1
+LOCK_ATTEMPTS = 20
 DISK_KEY = re.compile(r"scsi\d|mp\d|rootfs")
 PVE = Path("/etc/pve")
 SCRATCH = Path("/run/lifetime.tmp")
@@ -205,6 +207,21 @@ def read_disk(vmid, key, value):
     return decode(file.read_bytes() if file.exists() else b""), None
 
 
+def config_path(vmid):
+    return PVE / "local" / ("qemu-server" if is_vm(vmid) else "lxc") / f"{vmid}.conf"
+
+
+@contextmanager
+def activated(volume):
+    path = path_of(volume)
+    is_inactive = volume.startswith("thin:") and not path.exists()
+    if is_inactive:
+        output("lvchange", "-ay", "-K", path)
+    yield
+    if is_inactive:
+        output("lvchange", "-an", path)
+
+
 @contextmanager
 def held(vmid):
     """Keep tasks from starting on the guest, and yield its config; an empty one if a task has it."""
@@ -215,15 +232,14 @@ def held(vmid):
         config = {}
         with suppress(BlockingIOError):
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            path = PVE / "local" / ("qemu-server" if is_vm(vmid) else "lxc") / f"{vmid}.conf"
-            config = parse_config(text_of(path))[""]
+            config = parse_config(text_of(config_path(vmid)))[""]
         yield {} if "lock" in config else config
 
 
 def look():
     patterns = ("nodes/*/qemu-server/*.conf", "nodes/*/lxc/*.conf", "nodes/*/replicas/*", "ha/*", "repl*.cfg")
     patterns += ("backup-status/*.origin",)
-    patterns += (".members",)
+    patterns += (".members", "sites/guests/*.json")
     files = {}
     with suppress(OSError):
         if PVE.is_mount() and (PVE / "nodes").stat().st_mode & 0o200:
@@ -250,6 +266,53 @@ def read(*vmids):
                 keys = filter(DISK_KEY.fullmatch, config)
                 found[vmid] = {key: read_disk(vmid, key, config[key]) for key in keys}
     return found
+
+
+def read_standby(vmid):
+    """Return the slots of each disk; nothing while a run is being committed, or if none has been."""
+    lock = Path(f"/run/qemu-server/replicas/{vmid}/lock")
+    lock.parent.mkdir(parents=True, exist_ok=True)
+
+    def is_committed():
+        copies = json.loads(text_of(f"/var/lib/pve-manager/replicas/{vmid}/site.json") or "{}").get("copies")
+        return copies and copies[0] and not copies[1]
+
+    with lock.open("a") as file:
+        for _ in range(LOCK_ATTEMPTS):
+            with suppress(BlockingIOError):
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                if is_committed():
+                    config = parse_config(text_of(config_path(vmid)))[""]
+                    keys = filter(DISK_KEY.fullmatch, config if config.get("lock") == "standby" else ())
+                    return {key: _read_stopped(vmid, config[key].split(",")[0]) for key in keys}
+                fcntl.flock(file, fcntl.LOCK_UN)
+            time.sleep(0.05)
+    return {}
+
+
+def _read_stopped(vmid, volume):
+    path = path_of(volume)
+    with activated(volume):
+        if is_vm(vmid):
+            return decode(read_image(path, SLOTS * STRIDE)[0])
+        if path.is_dir():
+            return decode(file.read_bytes() if (file := path / "lifetime").exists() else b"")
+        output("cp", "--sparse=always", path, SCRATCH)
+    output("e2fsck", "-y", "-E", "journal_only", SCRATCH, check=False)
+    return decode(
+        subprocess.check_output(["debugfs", "-R", "cat /lifetime", SCRATCH], stderr=subprocess.PIPE)
+    )
+
+
+def obey(vmid):
+    """Until stdin is closed, end a VM's QEMU whenever a move to the other site is about to shut it down."""
+    print(flush=True)
+    while not select.select([sys.stdin], [], [], 0.02)[0]:
+        link = json.loads(text_of(PVE / f"sites/guests/{vmid}.json") or "{}")
+        if link.get("phase") == "halting" and link["ownership"]["request"]:
+            services = json.loads(text_of(PVE / "ha/manager_status") or "{}").get("service_status", {})
+            if services.get(f"vm:{vmid}", {}).get("state", "ignored") == "ignored":
+                output("pkill", "-F", f"/run/qemu-server/{vmid}.pid", check=False)
 
 
 def write(vmid, key, number):
@@ -316,16 +379,12 @@ def writes_in(*names):
     serials = set()
     for volume in names:
         path = path_of(volume)
-        is_inactive = volume.startswith("thin:") and not path.exists()
-        if is_inactive:
-            output("lvchange", "-ay", "-K", path)
-        with suppress(FileNotFoundError):
+        with activated(volume), suppress(FileNotFoundError):
             serials |= set(_MARK.findall(read_image(path / "lifetime" if path.is_dir() else path)[0]))
-        if is_inactive:
-            output("lvchange", "-an", path)
     return sorted(map(int, serials))
 
 
 if __name__ == "__main__":
-    calls = {call.__name__: call for call in (look, read, write, trap, interrupt, volumes, writes_in)}
+    functions = (look, read, read_standby, obey, write, trap, interrupt, volumes, writes_in)
+    calls = {call.__name__: call for call in functions}
     print(json.dumps(calls[sys.argv[1]](*sys.argv[2:])))

@@ -21,7 +21,8 @@ LAST_BACKUP = {
     "repo": "$(pvesm list repo --vmid $id | awk 'END {print $1}')",
 }
 """By the storage for backups."""
-_VM = "--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1 --args '-bios halt.rom'"
+BIOS = "--args '-bios halt.rom'"
+_VM = f"--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1 {BIOS}"
 
 
 @dataclass(frozen=True)
@@ -38,6 +39,8 @@ class Operation:
     """What it may do: "stop" the guest, remove "unused" disks or "snapshots", leave a "lock" if it fails."""
     is_task: bool = False
     """Whether it is worth interrupting."""
+    is_at_standby: bool = False
+    """Its command runs on the node of the guest's standby."""
 
 
 def places(world, vmid):
@@ -89,7 +92,7 @@ def _suits_job(seen, place):
 
 
 def _attachable(world, seen):
-    fitting = _fitting_places(world, seen)
+    fitting = fitting_places(world, seen)
     unused = [
         key
         for key, volume in seen.unused.items()
@@ -98,7 +101,7 @@ def _attachable(world, seen):
     return [(key, each) for key in _extra_keys(seen, used=False) for each in unused]
 
 
-def _fitting_places(world, seen):
+def fitting_places(world, seen):
     """A guest with both shared and replicated disks has no single state after a failover."""
     is_shared = any(volume.startswith(SHARED) for volume in seen.disks.values())
     return [
@@ -130,7 +133,7 @@ def _moves(world, seen):
     return [
         (key, place)
         for key, volume in seen.disks.items()
-        for place in _fitting_places(world, seen)
+        for place in fitting_places(world, seen)
         if not (seen.snapshots if seen.is_vm else seen.process)
         and not volume.startswith(place.partition("/")[0])
     ]
@@ -293,6 +296,12 @@ def _undoable_disks(_world, seen):
     return [(key,) for key in _extra_keys(seen, used=True) if not seen.process]
 
 
+def _detach_undone(world, seen, _sure, key):
+    """Another site may have got the state in between."""
+    guest = world.guests[seen.vmid]
+    guest.note_moments([{k: disk for k, disk in state.items() if k != key} for state in guest.states])
+
+
 def _undo_detach(_seen, key):
     newest = """python3 -c 'import json; print(json.load(open(0))["changes"][0]["id"])'"""
     change = f"$(pvecm history --guest $id --output-format json | {newest})"
@@ -316,6 +325,10 @@ def _limit(_seen, room):
         " grep -q ^pool:p$id::$id: /etc/pve/user.cfg || pveum pool modify p$id --vms $id;"
         f" pveum pool set-limits p$id {limits}"
     )
+
+
+def _limited(world, seen, _sure, room):
+    (world.limited.add if room == "full" else world.limited.discard)(seen.vmid)
 
 
 def _networks(world, seen):
@@ -368,7 +381,7 @@ OPERATIONS = {
     "add": Operation(
         2,
         lambda world, seen: [
-            (key, place) for key in _extra_keys(seen, used=False) for place in _fitting_places(world, seen)
+            (key, place) for key in _extra_keys(seen, used=False) for place in fitting_places(world, seen)
         ],
         lambda seen, key, place: _set_disk(seen, key, _new_disk(seen.vmid, place)),
         _added,
@@ -503,7 +516,7 @@ OPERATIONS = {
         lambda world, seen, _sure: world.recovered.add(seen.vmid),
     ),
     "dead-disk": Operation(0, _NEVER, _lose_disk, _promoted, "stop"),
-    "limit": Operation(1, lambda world, seen: [("roomy",), ("full",)], _limit),
+    "limit": Operation(1, lambda world, seen: [("roomy",), ("full",)], _limit, _limited),
     "connect": Operation(4, _networks, _connect),
     "forward": Operation(1, _when(lambda seen: seen.networks), _forward),
     # The guests' own networks stay, since a snapshot or a backup may need them
@@ -514,7 +527,7 @@ OPERATIONS = {
         is_task=True,
     ),
     "lose-config": Operation(1, _when(lambda seen: not seen.requested), _lose_config),
-    "undo-detach": Operation(2, _undoable_disks, _undo_detach),
+    "undo-detach": Operation(2, _undoable_disks, _undo_detach, _detach_undone),
     "unlock": Operation(0, _NEVER, _script("$g unlock $id")),
     "revert": Operation(0, _NEVER, _script("$g set $id --revert {}")),
     "force-delsnapshot": Operation(0, _NEVER, _script("$g delsnapshot $id {} --force 1"), may="snapshots"),

@@ -41,7 +41,8 @@ class Outages:
             outage = pool.submit(self._cut_and_heal, where, seconds, delay)
             yield
             began = outage.result()
-        for node in lab.nodes:  # after a short outage, Corosync still reports the old membership for a while
+        # After a short outage, Corosync still reports the old membership for a while
+        for node in site.first_site(lab):
             wait_writable(node)
         if "ceph" in world.storages:
             wait_clean(lab.nodes[0])
@@ -82,6 +83,6 @@ class Outages:
         while (left := began + seconds - time.monotonic()) > 0:
             time.sleep(min(left, POLL_SECONDS))
             self._player.observe()
-        self._lab.heal()
+        site.heal(self._lab)
         self._world.down = ""
         return began

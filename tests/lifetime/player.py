@@ -6,26 +6,26 @@ import shlex
 import threading
 import time
 from collections import Counter
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 
 from lab import LabError, WaitTimeoutError, wait_for
 from lab.cluster import wait_writable
 from quorate.guests.core.config.sizes import parse_size
 from tests.lab.ceph.support_ceph import wait_clean, wait_until
-from tests.lifetime import site
+from tests.lifetime import site, standbys
 from tests.lifetime.bystanders import Bystanders
 from tests.lifetime.identities import Identities
 from tests.lifetime.model import ViolationError, Write
-from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.outages import Outages
+from tests.lifetime.site_operations import OPERATIONS
 from tests.lifetime.steps import Played
 from tests.lifetime.verdicts import Verdicts
-from tests.lifetime.view import Seen, View, sid_of
-from tests.lifetime.world import World
+from tests.lifetime.view import AWAY, Seen, View, sid_of
+from tests.lifetime.world import NODES, World
 
 FAULTS = ("power-cut", "isolate", "shutdown", "return", "restart", "maintenance", "fill", "free")
-FAULTS += ("copy", "mark", "unmark", "drain", "undrain", "update", "outage", "blackout")
+FAULTS += ("copy", "mark", "unmark", "drain", "undrain", "update", "outage", "blackout", *standbys.STEPS)
 KEEPS_VOLUMES = ("write", "start", "stop", "snapshot", "backup", "replicate", "copy", "mark", "manage")
 """Steps after which every replica is still the same volume."""
 MOVES = ("migrate", "restart-migrate")
@@ -40,7 +40,7 @@ class Player:
     def __init__(self, lab, log, setup=None):
         """``log``: a file for every command and its output."""
         self.lab, self.log = lab, log
-        self.world = World(site.STORAGES[setup or lab.hardware.kernel])
+        self.world = World(site.STORAGES[setup or lab.hardware.kernel], has_site=len(lab.nodes) > len(NODES))
         self.bystanders = Bystanders(lab, self.world.storages)
         self.played, self.findings, self.durations = [], [], {}
         self.succeeded, self.failed = Counter(), Counter()
@@ -49,6 +49,7 @@ class Player:
         self._identities = Identities()
         self._verdicts = Verdicts(self)
         self._outages = Outages(self)
+        self._standbys = standbys.Standbys(self)
         self.settle()
 
     def play(self, step):
@@ -68,6 +69,8 @@ class Player:
             return "skipped: no such guest"
         elif step.name == "write":
             return self._write(*step.args)
+        elif obstacle := self._obstacle(step):
+            return f"skipped: {obstacle}"
         else:
             error, may = self._operate(step)
             is_unchanged = before.guests.get(step.args[0]) == self.world.view.guests.get(step.args[0])
@@ -80,7 +83,9 @@ class Player:
                 was_down = bool(last and last.node == before.down) or step.name == "blackout"
                 self.world.judge(vmid, last, may * (vmid in step.guests) + " stop" * was_down)
         self.read_disks()
-        for each in self.bystanders.missing(self.world.view.online):
+        if self.world.has_site:
+            self._standbys.check(before, step)
+        for each in self.bystanders.missing(self.nodes_up()):
             self.report("", ViolationError(5, f"{each.name} on {each.node} is gone"))
         for vmid, violation in self._identities.violations(self.world.view.identities()):
             self.report(vmid, violation, is_usable=True)
@@ -89,8 +94,24 @@ class Player:
         self._verdicts.check_findings()
         return error
 
+    def nodes_up(self):
+        return [*self.world.view.online, *[AWAY] * self.world.is_up(AWAY)]
+
+    def _obstacle(self, step):
+        """Return why a replayed step cannot be played now, if it cannot."""
+        if (seen := self.world.view.guests.get(step.args[0])) is None:
+            return ""
+        is_at_standby = OPERATIONS[step.name].is_at_standby
+        if (is_at_standby or step.interrupt == "peer") and not seen.standby:
+            return "it has no standby"
+        node = seen.standby.node if is_at_standby else seen.node
+        return f"{node} is down" * (not self.world.is_up(node) and (is_at_standby or node == AWAY))
+
     def _inject(self, step):
-        if step.outage:
+        if step.name in standbys.STEPS:
+            self._standbys.play(step)
+            self.settle()
+        elif step.outage:
             with self._outages.during(*step.outage):
                 pass
         elif step.name in ("power-cut", "isolate"):
@@ -124,17 +145,21 @@ class Player:
 
     def look(self):
         reports = {}
-        for node in self.lab.nodes:
+        for node in site.first_site(self.lab):
             with suppress(*[LabError] * (node.name == self.world.down)):
                 reports[node.name] = site.ask(node, "look")
-        return View(reports, self.world.down)
+        if self.world.is_site_off:
+            away = {**self.world.view.away_report, "processes": {}, "pids": {}, "tasks": []}
+        else:
+            away = site.ask(self.lab.node(AWAY), "look") if self.world.has_site else None
+        return View(reports, self.world.down, away)
 
     def observe(self):
         """Return a new view, after checking the rules that hold at every moment."""
         view = self.look()
-        for vmid, nodes in view.running_twice().items():
+        for vmid, nodes in view.running_twice(self.world.forced).items():
             # The nodes are asked in turn, and a migration can end in between
-            if vmid in self.look().running_twice():
+            if vmid in self.look().running_twice(self.world.forced):
                 self.report(vmid, ViolationError(3, f"it runs on {' and '.join(nodes)}"))
         self._outages.watch(view)
         return view
@@ -155,6 +180,9 @@ class Player:
             world.view = self.observe()
             # On slow nodes, scheduled runs of several guests overlap without end
             pending = list(world.view.unsettled(world.abandoned))
+            if world.has_site:
+                moving = world.view.unsettled_sites(world.is_up, world.has_contact)
+                pending += [(vmid, text) for vmid, text in moving if vmid not in world.abandoned]
             were_idle.update(set(world.view.guests) - {vmid for vmid, _ in pending})
             waiting[:] = [
                 (vmid, text) for vmid, text in pending if not (":transfer:" in text and vmid in were_idle)
@@ -173,7 +201,7 @@ class Player:
         """Judge the disks of the running guests; return the IDs of those that could be read."""
         world, read = self.world, set()
         running = [world.view.guests[vmid] for vmid in world.guests if vmid not in world.doomed]
-        for node in world.view.online:
+        for node in self.nodes_up():
             vmids = [seen.vmid for seen in running if seen.node == node and seen.process]
             for vmid, disks in (site.ask(self.lab.node(node), "read", *vmids) if vmids else {}).items():
                 read.add(vmid)
@@ -198,7 +226,7 @@ class Player:
 
     def _write(self, vmid, key):
         seen, guest = self.world.view.guests[vmid], self.world.guests[vmid]
-        if seen.node == self.world.down or guest.at_risk:
+        if not self.world.is_up(seen.node) or seen.is_moving or guest.at_risk or guest.before_force:
             return
         node, serial = self.lab.node(seen.node), next(self._serials)
         if flushed_at := site.ask(node, "write", vmid, key, str(serial)):
@@ -211,14 +239,21 @@ class Player:
         world, operation, (vmid, *args) = self.world, OPERATIONS[step.name], step.args
         seen = Seen(vmid, args[0], {"": {}}) if step.name == "create" else world.view.guests[vmid]
         node = world.view.online[0] if seen.node == world.down else seen.node
+        node = seen.standby.node if operation.is_at_standby else node
         script = (
             operation.command(seen, *args).replace("$g", "qm" if seen.is_vm else "pct").replace("$id", vmid)
         )
-        started = time.monotonic()
-        done = self._run_interrupted(node, script, step) if step.interrupt else self.run(node, script)
-        sure = done.returncode == 0
-        if sure and not step.interrupt:
-            self.durations[step.name] = time.monotonic() - started
+        if step.name in ("takeover", "force"):
+            world.takeovers[vmid] = step.name == "force" or vmid in world.forced
+        with self._standbys.obeying_shutdown(seen) if step.name == "takeover" else nullcontext():
+            started = time.monotonic()
+            done = self._run_interrupted(node, script, step) if step.interrupt else self.run(node, script)
+            sure = done.returncode == 0
+            if sure and not step.interrupt:
+                self.durations[step.name] = time.monotonic() - started
+            if step.name == "takeover":
+                self.settle()
+                self._judge_move(seen, is_undisturbed=not step.interrupt)
         if step.name == "node-recover":
             self._recovery_reports[vmid] = f"{sid_of(vmid)}' {' '.join(done.stdout.split())}"
         if sure and step.name == "accept-loss":
@@ -242,14 +277,30 @@ class Player:
             may += " lock" + " move" * (step.name in MOVES) + " stop" * _restarts(step, seen)
         return None if sure else (done.stdout.strip().splitlines() or ["no output"])[-1], may
 
+    def _judge_move(self, before, *, is_undisturbed):
+        """Whether a planned move succeeds or is refused, the guest keeps running somewhere."""
+        world = self.world
+        after = world.view.guests.get(before.vmid)
+        is_healthy = is_undisturbed and world.has_contact and not (world.down or world.full)
+        if is_healthy and before.process == "running" and after and not after.process:
+            violation = ViolationError(10, f"a planned move has left it stopped on {after.node}")
+            self.report(before.vmid, violation, is_usable=True)
+
     def _run_interrupted(self, node, script, step):
         if step.outage:
             with self._outages.during(*step.outage, step.delay, step.guests * (step.name in MOVES)):
                 return self.run(node, script)
-        if step.interrupt != "power":
+        if step.interrupt in ("stop", "kill"):
             words = [*site.AGENT, "interrupt", step.interrupt, str(step.delay), step.args[0], script]
             return self.run(node, shlex.join(words))
-        timer = threading.Timer(step.delay, self._power_cut, [node])
+        seen = self.world.view.guests.get(step.args[0])
+        if step.interrupt == "link":
+            timer = threading.Timer(step.delay, self._standbys.cut_link)
+        elif step.interrupt == "peer":
+            timer = threading.Timer(step.delay, self._power_cut, [seen.standby.node])
+        else:
+            is_elsewhere = OPERATIONS[step.name].is_at_standby
+            timer = threading.Timer(step.delay, self._power_cut, [seen.node if is_elsewhere else node])
         timer.start()
         try:
             return self.run(node, script)
@@ -263,6 +314,9 @@ class Player:
         self.world.fail(node, planned=planned)
 
     def _power_cut(self, node, late=""):
+        if node == AWAY:
+            self._standbys.cut_power()
+            return
         if late:
             site.sh(self.lab.node(node), f"touch {site.LATE_FLAG}; sync {site.LATE_FLAG} /root")
         self._fail(node)
@@ -280,7 +334,7 @@ class Player:
     def _return(self, node):
         if self.lab.node(node).is_on:
             time.sleep(FENCE_SECONDS)  # a fence that has begun would hit it after its return
-        self.lab.heal()
+        site.heal(self.lab)
         self.lab.node(node).power_on()
         if self.world.is_late:
             self._bring_storages_late(self.lab.node(node))
@@ -337,14 +391,14 @@ class Player:
             self.succeeded["(updates completed)"] += 1
         elif "is paused" in self.run(other, "pvecm upgrade status").stdout:
             self.run(other, "pvecm upgrade abort")
-        for member in self.lab.nodes:
+        for member in site.first_site(self.lab):
             wait_writable(member)
         if not self.run(other, f"test -e /etc/pve/nodes/{name}/drain.json").returncode:
             self.report("", ViolationError(4, f"the update has left {name} drained"))
 
     def _blackout(self, name, how):
         """Power off all nodes, by ``pvecm shutdown`` or as a plain UPS monitor does. No write may be lost."""
-        nodes, guests = self.lab.nodes, self.world.view.guests
+        nodes, guests = site.first_site(self.lab), self.world.view.guests
         ran = {vmid for vmid, seen in guests.items() if seen.process and not seen.lock}
         if how == "cluster":
             self.run(name, f"pvecm shutdown --deadline {2 * nodes[0].slowness}m")

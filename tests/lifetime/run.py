@@ -16,8 +16,8 @@ from lab.roots.layer import ROOT
 from tests.lifetime import admin, site
 from tests.lifetime.ending import finish
 from tests.lifetime.model import ViolationError
-from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.player import FAULTS, Player
+from tests.lifetime.site_operations import OPERATIONS
 from tests.lifetime.steps import parse_steps, shortened
 
 ARTIFACTS = ROOT / "artifacts/lifetime"
@@ -41,7 +41,7 @@ def run(steps_for, directory, kernel="shared", **lab_options):
     """Play the steps that ``steps_for(player)`` yields, and return the player. Raises LabError."""
     directory.mkdir(parents=True, exist_ok=True)
     with ExitStack() as stack:
-        with Progress("Preparing three nodes"):
+        with Progress("Preparing the nodes"):
             lab = stack.enter_context(site.prepared_lab(kernel, **lab_options))
         player = Player(
             lab,
@@ -121,6 +121,7 @@ def main(argv=None):
             release=options.release,
             ceph=options.ceph,
             pbs=options.pbs,
+            sites=options.sites,
             clone=options.source.resolve(),
         )
     except LabError as error:

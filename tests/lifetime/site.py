@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from lab import Lab
-from lab.cluster import form_cluster
+from lab.cluster import form_cluster, wait_writable
 from lab.guests.debian_container import ensure_busybox_template
 from lab.nodes.bmc import add_fence_devices
 from lab.storage.pbs import backup_server
@@ -17,7 +17,9 @@ from tests.lab.containers.support_running_containers import upload_template
 from tests.lab.restic.support_restic import PACKAGES
 from tests.lab.storage.support_lvm import speed_up
 from tests.lifetime import node_agent
-from tests.lifetime.operations import ROM, TEMPLATE
+from tests.lifetime.operations import ROM, SHARED, TEMPLATE
+from tests.lifetime.view import AWAY
+from tests.lifetime.world import NODES
 
 STORAGES = {
     "shared": ("dir", "btrfs", "shared"),
@@ -88,6 +90,24 @@ def ask(node, *words):
     return json.loads(node.run([*AGENT, *words], timeout=120).stdout)
 
 
+def first_site(lab):
+    return [lab.node(name) for name in NODES]
+
+
+def storages_on(node, storages):
+    return [name for name in storages if node.name != AWAY or name not in SHARED]
+
+
+def volumes_on(node, storages):
+    return ask(node, "volumes", *storages_on(node, storages))
+
+
+def heal(lab):
+    """End the faults of the first site's network, but not those of its link to the second."""
+    for name in NODES:
+        lab.heal(name)
+
+
 def fill(node, storage):
     grow = f"while fallocate -l $size $(mktemp /mnt/{storage}/filler.XXXXXX); do :; done"
     sh(node, _FILL.get(storage, f"for size in 64M 1M 16K; do {grow}; done"))
@@ -98,22 +118,25 @@ def free(node, storage):
 
 
 @contextmanager
-def prepared_lab(kernel, *, ceph=False, pbs=False, **options):
-    """Yield a cluster of three nodes with the storages of `STORAGES`, which survive power cuts."""
+def prepared_lab(kernel, *, ceph=False, pbs=False, sites=False, **options):
+    """Yield a cluster of three nodes with the storages of `STORAGES`, which survive power cuts.
+
+    With ``sites`` it is paired with a fourth node, which has the local ones of these storages.
+    """
     with ExitStack() as stack:
         directory = Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-life-", dir="/var/tmp"))
         )
         mounts = stack.enter_context(ExitStack())
         lab = stack.enter_context(
-            Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", ceph=ceph, packages=PACKAGES, **options)
+            Lab(nodes=3 + sites, kernel=kernel, zfs=kernel == "qemu", ceph=ceph, packages=PACKAGES, **options)
         )
         for node in lab.nodes if kernel == "uml" else ():
             speed_up(node)
             sh(node, "mkdir -p /etc/systemd/system/corosync.service.d")
             node.write_file("/etc/systemd/system/corosync.service.d/lab.conf", _NO_REAL_TIME)
             node.systemctl("daemon-reload")
-        form_cluster(lab, token=CEPH_TOKEN if ceph else None, resting=True)
+        form_cluster(lab, NODES, token=CEPH_TOKEN if ceph else None, resting=True)
         storages = STORAGES[setup_of(kernel, ceph)]
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)
@@ -137,15 +160,25 @@ def prepared_lab(kernel, *, ceph=False, pbs=False, **options):
         definitions = [table[name] for table in tables for name in names if name in table]
         sh(lab.nodes[0], "; ".join(f"pvesm add {definition}" for definition in definitions))
         if pbs:  # the stand-in runs on the last node, so that node's faults are also outages of the server
-            server = stack.enter_context(backup_server(lab.nodes))
+            server = stack.enter_context(backup_server(first_site(lab)))
             sh(
                 lab.nodes[0],
                 f"pvesm add pbs repo {server.options()} --encryption-key autogen --incremental 1",
             )
         else:
             sh(lab.nodes[0], _ADD_REPOSITORY)
-        add_fence_devices(lab.record, lab.nodes[0])
+        add_fence_devices(lab.record, lab.nodes[0], NODES)
+        if sites:
+            _pair(lab.nodes[0], lab.node(AWAY), storages)
         yield lab
+
+
+def _pair(home, away, storages):
+    wait_writable(away)
+    added = [f"pvesm add {_DEFINITIONS[name]}" for name in storages_on(away, storages)]
+    sh(away, "; ".join([*added, "pvesm set local --content vztmpl"]))
+    token = away.run(["pvesr", "site", "invite", "home"]).stdout.strip()
+    sh(home, f"pvesr site join away {token}")
 
 
 def _create_storages(node, storages):
@@ -169,7 +202,7 @@ def _create_ceph(lab):
     """A monitor and an OSD on each node, so that any one node may fail."""
     first = lab.nodes[0]
     sh(first, "pveceph init; printf '[global]\\nmgr_initial_modules =\\n' >> /etc/pve/ceph.conf")
-    for node in lab.nodes:
+    for node in first_site(lab):
         sh(node, "pveceph mon create; truncate -s 2G /srv/osd.img; pveceph osd create /srv/osd.img")
     sh(lab.nodes[1], "pveceph mgr create")
     sh(first, "pveceph flags set --noout 1; pveceph pool create ceph --pg_num 4 --add_storages 1")

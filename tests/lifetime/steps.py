@@ -3,8 +3,9 @@
 import re
 from typing import NamedTuple
 
-INTERRUPTS = ("stop", "kill", "power")
-"""Ctrl-C, SIGKILL for the task, and a power cut of the guest's node."""
+INTERRUPTS = ("stop", "kill", "power", "peer", "link")
+"""Ctrl-C, SIGKILL for the task, a power cut of the guest's node or its standby's, and a cut of their link."""
+_LASTING = ("power", "peer", "link")
 EVERYWHERE = "all"
 _OUTAGE = re.compile(rf"({EVERYWHERE}|n[1-3])-(\d+)s")
 """As an interrupt, such as ``all-35s``; as a step, ``outage all 35s``."""
@@ -63,7 +64,7 @@ def concerning(steps, vmid):
     """Return the steps that can have affected a guest: its own, those of its origins, and the faults."""
     wanted, kept = {vmid}, []
     for step in reversed(steps):
-        if not step.guests or wanted & set(step.guests) or step.interrupt == "power" or step.outage:
+        if not step.guests or wanted & set(step.guests) or step.interrupt in _LASTING or step.outage:
             wanted |= set(step.guests[:1])
             kept.append(step)
         if step.name in ("create", "clone") and step.guests[-1] != vmid and not step.interrupt:

@@ -46,6 +46,8 @@ def lasting_faults(world):
         yield f"node/{world.maintenance}", ("HA_MAINTENANCE",)
     if world.drained not in ("", world.down):
         yield f"node/{world.drained}", ("NODE_DRAINED",)
+    if world.has_site and not world.has_contact:
+        yield "cluster", ("SITE_SILENT",)
     if world.full and world.full[0] != world.down:
         yield "storage/{}/{}".format(*world.full), ("STORAGE_FULL", "THIN_POOL_FULL")
     for seen in guests:

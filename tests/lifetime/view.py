@@ -6,6 +6,10 @@ from dataclasses import dataclass, field
 
 from tests.lifetime.node_agent import DISK_KEY, is_vm, parse_config
 
+AWAY = "n4"
+"""The only node of the second site."""
+_CONFIG = re.compile(r"nodes/(\w+)/(?:qemu-server|lxc)/(\d+)\.conf")
+
 
 @dataclass
 class Seen:
@@ -24,6 +28,22 @@ class Seen:
     """The record of each node that is announced to have a replica."""
     pid: int = 0
     """Of QEMU or init, on its own node."""
+    link: dict = field(default_factory=dict)
+    """Its site's record of its counterpart at the other site."""
+    standby: "Seen | None" = None
+    """That counterpart."""
+
+    @property
+    def role(self):
+        return self.link["ownership"]["role"] if self.link else "owner"
+
+    @property
+    def is_moving(self):
+        """Whether it is between the sites, and so an ordinary guest of neither."""
+        link = self.link
+        return bool(
+            link and (self.role != "owner" or link["ownership"]["request"] or link["phase"] != "active")
+        )
 
     @property
     def is_vm(self):
@@ -62,16 +82,19 @@ class Seen:
 
 
 class View:
-    def __init__(self, reports, down=""):
-        """``reports``: of the nodes that are on. ``down``: the node that is off or cut off."""
-        self.reports, self.down = reports, down
+    def __init__(self, reports, down="", away=None):
+        """``reports``: of the first site's nodes that are on. ``down``: the node that is off or cut off.
+
+        ``away``: the last report of the second site. A guest that has two configs is seen at its owner.
+        """
+        self.reports, self.down, self.away_report = reports, down, away
         self.online = [name for name in reports if name != down]
         self._files = files = reports[self.online[0]]["files"]
         self.manager = json.loads(files.get("ha/manager_status") or "{}")
         resources, jobs = (_sections(files.get(name, "")) for name in ("ha/resources.cfg", "replication.cfg"))
-        self.guests = {}
+        self.guests, self.away, self.orphans = {}, dict(_guests_away(away)), set()
         for path, text in sorted(files.items()):
-            if found := re.fullmatch(r"nodes/(\w+)/(?:qemu-server|lxc)/(\d+)\.conf", path):
+            if found := _CONFIG.fullmatch(path):
                 node, vmid = found.groups()
                 records = (re.fullmatch(rf"nodes/(\w+)/replicas/{vmid}", each) for each in files)
                 self.guests[vmid] = Seen(
@@ -88,18 +111,30 @@ class View:
                         if each and files[each[0]]
                     },
                     reports.get(node, {}).get("pids", {}).get(vmid, 0),
+                    _link(files, vmid),
                 )
+        for vmid, there in self.away.items():
+            here = self.guests.get(vmid)
+            if not (here and here.link and here.link["id"] == there.link.get("id")):
+                self.orphans.add(vmid)
+            elif _has_precedence(there, here):
+                self.guests[vmid], there.standby = there, here
+            else:
+                here.standby = there
 
     def identities(self):
         texts = {vmid: self._files.get(f"backup-status/{vmid}.origin") for vmid in self.guests}
         return {vmid: json.loads(text)["guest"] for vmid, text in texts.items() if text}
 
-    def running_twice(self):
-        """Return the nodes of each guest that executes on several."""
+    def running_twice(self, forced=()):
+        """Return the nodes of each guest that executes on several. A ``forced`` one may run at both sites."""
         nodes = {}
-        for name, report in self.reports.items():
+        away = {AWAY: self.away_report} if self.away_report else {}
+        for name, report in (self.reports | away).items():
             for vmid, state in report["processes"].items():
-                nodes.setdefault(vmid, []).extend([name] * (state == "running"))
+                nodes.setdefault(vmid, []).extend(
+                    [name] * (state == "running" and (name != AWAY or vmid not in forced))
+                )
         return {vmid: names for vmid, names in nodes.items() if len(names) > 1}
 
     def stale_copies(self):
@@ -108,7 +143,7 @@ class View:
         return {
             vmid: report["pids"].get(vmid)
             for vmid, state in report.get("processes", {}).items()
-            if state == "frozen" and vmid in self.guests and self.guests[vmid].node != self.down
+            if state == "frozen" and vmid in self.guests and self.guests[vmid].node not in (self.down, AWAY)
         }
 
     def unsettled(self, ignored=()):
@@ -137,6 +172,22 @@ class View:
             if vmid not in ignored and not self._is_settled(seen):
                 yield vmid, f"HA was asked for '{seen.requested}' and has {seen.service}"
 
+    def unsettled_sites(self, is_up, has_contact):
+        """Yield as `unsettled` does. ``is_up``: whether a node is on and in its cluster."""
+        if is_up(AWAY):
+            yield from ((upid.split(":")[6], f"task {upid} is running") for upid in self.away_report["tasks"])
+        for vmid, seen in self.guests.items():
+            other = seen.standby
+            if not (other and is_up(seen.node)):
+                continue
+            is_starting = seen.is_moving or seen.link["should_start"] or seen.link["ha_state"]
+            if is_starting and seen.role == "owner" and not seen.link["ownership"]["request"]:
+                yield vmid, f"its site does not put it into service: {seen.link}"
+            elif has_contact and is_up(other.node):
+                is_parked = other.role in ("standby", "deposed") and other.link["phase"] == "parked"
+                if seen.is_moving or other.process or not is_parked:
+                    yield vmid, f"the sites do not agree: {seen.link}, {other.link}, '{other.process}'"
+
     def _is_settled(self, seen):
         state = seen.service.get("state")
         if seen.process == "unresponsive":
@@ -162,6 +213,26 @@ class View:
 
 def sid_of(vmid):
     return f"{'vm' if is_vm(vmid) else 'ct'}:{vmid}"
+
+
+def _guests_away(report):
+    files = report["files"] if report else {}
+    for path, text in sorted(files.items()):
+        if found := _CONFIG.fullmatch(path):
+            vmid = found[2]
+            process, pid = report["processes"].get(vmid, ""), report["pids"].get(vmid, 0)
+            yield vmid, Seen(vmid, AWAY, parse_config(text), process, pid=pid, link=_link(files, vmid))
+
+
+def _link(files, vmid):
+    return json.loads(files.get(f"sites/guests/{vmid}.json") or "{}")
+
+
+def _has_precedence(one, other):
+    """Return whether ``one`` owns the guest, or else has owned it last."""
+    if one.role == other.role == "owner":
+        return one.link["ownership"]["claim"] == other.link["ownership"]["epoch"]
+    return one.role == "owner" or (one.role == "released" and other.role != "owner")
 
 
 def _sections(text):

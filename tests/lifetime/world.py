@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.lifetime.model import ViolationError
 from tests.lifetime.operations import SHARED
-from tests.lifetime.view import View
+from tests.lifetime.view import AWAY, View
 
 NODES = ("n1", "n2", "n3")
 FIRST_RUN_SECONDS = 30
@@ -65,9 +65,34 @@ class World:
     """Whether the local storages of `down` will come some time after it."""
     outage: Outage = None
     """Of the step that is being judged. It has ended."""
+    limited: set = field(default_factory=set)
+    """The guests in a full pool."""
+    has_site: bool = False
+    is_link_cut: bool = False
+    is_site_off: bool = False
+    takeovers: dict = field(default_factory=dict)
+    """By guest: whether it was forced. An entry lasts until the sites have agreed on the result."""
+    left: dict = field(default_factory=dict)
+    """The guests that are at the second site, as they were last seen at the first."""
+
+    @property
+    def has_contact(self):
+        return self.has_site and not (self.is_link_cut or self.is_site_off)
+
+    @property
+    def forced(self):
+        return {vmid for vmid, is_forced in self.takeovers.items() if is_forced}
+
+    def is_up(self, node):
+        return self.has_site and not self.is_site_off if node == AWAY else node != self.down
+
+    def must_catch_up(self, seen):
+        """Return whether nothing keeps a guest's standby from getting its present state."""
+        is_sent = seen.link.get("is_sending") and not seen.lock
+        return bool(is_sent and self.has_contact and not (self.down or self.full))
 
     def free_id(self, *, vm):
-        taken = {*self.view.guests, *self.abandoned}
+        taken = {*self.view.guests, *self.view.away, *self.abandoned}
         return next(vmid for vmid in map(str, itertools.count(100 if vm else 200)) if vmid not in taken)
 
     def fail(self, node, *, planned=False):
@@ -89,6 +114,15 @@ class World:
             return
         if vmid in self.doomed:
             return
+        if before and (before.node == AWAY) != (seen.node == AWAY):
+            self._judge_takeover(before, seen)
+            before = None
+        elif before and (vmid in self.takeovers or not self.is_up(before.node)):
+            may += " stop" * (vmid in self.takeovers or before.node == AWAY)
+        if seen.standby and self.has_contact and self.is_up(seen.node) and self.is_up(seen.standby.node):
+            self.takeovers.pop(vmid, None)
+        if seen.is_moving or (seen.node == AWAY and self.is_site_off):
+            return
         if "lock" in may:
             self.disturbed.add(vmid)
         if not seen.lock:
@@ -103,6 +137,22 @@ class World:
         elif before:
             _judge_removals(before, seen, may + " stop" * (self.down == seen.node))
         guest.see_keys(seen.disks)
+        guest.note_moments()
+        if seen.node == AWAY:  # a disk that is detached there becomes an unused one at home
+            guest.release()
+
+    def _judge_takeover(self, before, seen):
+        vmid, guest = seen.vmid, self.guests[seen.vmid]
+        if vmid not in self.takeovers:
+            raise ViolationError(10, f"it has moved from {before.node} to {seen.node} without being asked to")
+        if self.takeovers[vmid]:
+            guest.take_by_force()
+        guest.release()
+        self.disturbed.discard(vmid)
+        if seen.node == AWAY:
+            self.left[vmid] = before
+        elif not seen.is_moving:
+            _judge_removals(self.left[vmid], seen, "stop")
 
     def _judge_failover(self, seen, failed):
         last = self.before_failure.guests.get(seen.vmid, seen)

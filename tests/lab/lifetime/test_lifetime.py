@@ -215,6 +215,60 @@ move 100 scsi0 {storage}
 resize 100 scsi0
 backup 100 snapshot repo
 """
+STEPS_WITH_TWO_SITES = """
+create 100 n1 dir/qcow2
+create 200 n2 dir
+create 101 n3 shared
+start 100
+start 200
+start 101
+protect 100 n2 manual
+replicate 100
+manage 100
+write 100 scsi0
+write 200 rootfs
+site-protect 100
+site-protect 200
+site-protect 101
+snapshot 100 s1 disks
+add 100 scsi1 dir/qcow2
+write 100 scsi1
+write 101 scsi0
+migrate 101 n1
+write 101 scsi0
+catch-up 100
+catch-up 101
+rehearse 200
+write 100 scsi0
+takeover 100
+write 100 scsi1
+takeover 100
+rollback 100 s1
+write 100 scsi0
+catch-up 100
+replicate 100
+write 100 scsi0
+power-cut n1
+force 101
+write 101 scsi0
+return n1
+catch-up 100
+link cut
+write 200 rootfs
+force 200
+write 200 rootfs
+link heal
+site-protect 200
+catch-up 200
+link cut
+write 200 rootfs
+site off
+force 200
+write 200 rootfs
+link heal
+site on
+site-protect 200
+"""
 STEPS_BEFORE_OUTAGES = """
 create 100 n1 btrfs
 create 200 n1 dir
@@ -368,6 +422,26 @@ def test_guests_keep_their_private_networks():
         assert [player.world.view.guests[vmid].networks for vmid in ("100", "200")] == [["red"], ["red"]]
 
     assert run(steps, ARTIFACTS / "test-networks").findings == []
+
+
+@pytest.mark.long
+def test_guests_move_between_two_sites_and_keep_their_writes():
+    def steps(player):
+        yield from parse_steps(STEPS_WITH_TWO_SITES)
+        assert not player.failed
+
+    directory = ARTIFACTS / "test-sites"
+    player = run(steps, directory, sites=True)
+    summarize(player, directory)
+    assert player.findings == []
+    assert player.succeeded["(unsent writes kept)"] >= 2
+    assert player.succeeded["(standbys caught up)"] >= 5
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2 * 3600)
+def test_random_admin_breaks_no_rule_with_two_sites():
+    assert violations("shared", seed_of_run(6), steps=2 * STEPS, first=lambda _: (), sites=True) == []
 
 
 @pytest.mark.long
