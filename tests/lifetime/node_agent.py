@@ -298,7 +298,9 @@ def _read_stopped(vmid, volume):
         if path.is_dir():
             return decode(file.read_bytes() if (file := path / "lifetime").exists() else b"")
         output("cp", "--sparse=always", path, SCRATCH)
-    output("e2fsck", "-y", "-E", "journal_only", SCRATCH, check=False)
+    if "needs_recovery" in output("dumpe2fs", "-h", SCRATCH):
+        output("tune2fs", "-f", "-E", "clear_mmp", SCRATCH, check=False)  # shortens e2fsck's wait
+        output("e2fsck", "-y", "-E", "journal_only", SCRATCH, check=False)
     return decode(
         subprocess.check_output(["debugfs", "-R", "cat /lifetime", SCRATCH], stderr=subprocess.PIPE)
     )

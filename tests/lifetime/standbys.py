@@ -11,7 +11,7 @@ from tests.lifetime.view import AWAY
 
 STEPS = ("link", "site", "site-discard", "catch-up")
 CATCH_UP_SECONDS = 240
-"""A failing run is repeated within 30 s, and a stopped guest is checked every 16 s."""
+"""A failing run is repeated within 15 s, and a stopped guest is checked every 16 s."""
 
 
 class Standbys:
