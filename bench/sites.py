@@ -8,6 +8,7 @@ import random
 import statistics
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
@@ -107,7 +108,7 @@ def _traffic(figures: Figures, lab: Lab, report: Report) -> None:
     _write(away, DATA // 100 >> 16, 1 << 16)
     home.power_on()
     _prepare(home)
-    wait_for(lambda: _status(home, 200).get("role") == "deposed", timeout=120, what="the first contact")
+    wait_for(lambda: _status(home).get(200, {}).get("role") == "deposed", timeout=120, what="contact")
     before, began = _bytes(lab), time.monotonic()
     _sh(away, "ha-manager protect 200 --site home; qm stop 200")
     _sh(home, "pvesr site takeover 200")
@@ -128,11 +129,11 @@ def _power_cuts(figures: Figures, lab: Lab, count: int, report: Report) -> None:
         if not home.is_on:
             home.power_on()
             _prepare(home)
-        for vm in vms:
-            vm.start(home)
-        for vm in vms:
-            _await_sent(home, vm.vmid)
-        history, end = [], time.monotonic() + 12 + random.uniform(0, 8)
+        with ThreadPoolExecutor() as pool:
+            [*pool.map(lambda vm: vm.start(home), vms)]
+        history = [(time.monotonic(), [vm.acknowledged() for vm in vms])]
+        _await_sent(home, *(vm.vmid for vm in vms))
+        end = time.monotonic() + 6 + random.uniform(0, 4)  # at any moment between two runs
         while time.monotonic() < end:
             history.append((time.monotonic(), [vm.acknowledged() for vm in vms]))
             time.sleep(0.25)
@@ -189,20 +190,20 @@ def _write(node: Node, count: int, length: int) -> None:
     node.run(["python3", "-c", WRITE, "200", str(count), str(length), str(DATA)], timeout=600)
 
 
-def _await_sent(node: Node, vmid: int) -> None:
-    """Wait until the standby has what the guest had at this call."""
+def _await_sent(node: Node, *vmids: int) -> None:
+    """Wait until the standbys have what their guests had at this call."""
     began = time.monotonic()
-    wait_for(
-        lambda: (asked := time.monotonic()) and _status(node, vmid).get("loss", 1e9) + 1 < asked - began,
-        timeout=300,
-        period=0.5,
-        what=f"a run of guest {vmid}",
-    )
+
+    def is_sent() -> bool:
+        elapsed, rows = time.monotonic() - began, _status(node)
+        return all(rows.get(vmid, {}).get("loss", elapsed) + 1 < elapsed for vmid in vmids)
+
+    wait_for(is_sent, timeout=300, period=0.5, what=f"a run of the guests {vmids}")
 
 
-def _status(node: Node, vmid: int) -> dict[str, Any]:
+def _status(node: Node) -> dict[int, dict[str, Any]]:
     output = node.run(["pvesr", "site", "status", "--output-format", "json"], check=False).stdout
-    return next((row for row in json.loads(output or "{}").get("guests", ()) if row["vmid"] == vmid), {})
+    return {row["vmid"]: row for row in json.loads(output or "{}").get("guests", ())}
 
 
 def _cpu_percent(lab: Lab) -> dict[tuple[str, str], float]:
