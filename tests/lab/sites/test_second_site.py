@@ -7,14 +7,17 @@ import pytest
 from lab import wait_for
 from lab.cluster import wait_writable
 from lab.guests.checking_vm import install
+from tests.lab.firewall.support_firewall import close, is_loaded, probe
 from tests.lab.sites.support_sites import DISK, SiteVM, is_running, pair, sh, status, wait_status
 
 
 @pytest.fixture(scope="module")
 def lab(laboratories):
+    """Both firewalls drop all that they do not allow by themselves, in both directions."""
     with laboratories.lab(nodes=2) as lab:
         for node in lab.nodes:
             wait_writable(node)
+            close(node)
         pair(*lab.nodes)
         yield lab
 
@@ -64,3 +67,4 @@ def test_guest_is_taken_over_never_runs_twice_and_returns_without_loss(lab, allo
     lab.heal()
     wait_for(lambda: not is_running(home, 100), timeout=60, what="the deposed guest to stop")
     assert is_running(away, 100)
+    assert (is_loaded(home), is_loaded(away), probe(home, away)) == (True, True, "DROP")
