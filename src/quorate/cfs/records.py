@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 
 from quorate.base.json_text import parse_json
@@ -13,6 +14,8 @@ T = TypeVar("T")
 
 _DAMAGE: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 """What parsing raises for content of the wrong shape."""
+_MAX_SHARED: Final = 4096
+"""Parsed records that a process keeps."""
 
 
 class DamagedRecordError(CfsError):
@@ -32,12 +35,19 @@ class ClusterRecord:
 
     def read(self, parse: Callable[[Any], T | None]) -> T | None:
         """Pass the JSON value to ``parse``; return None for a missing file. Raises DamagedRecordError."""
+        return self._read(parse, _parse)
+
+    def read_shared(self, parse: Callable[[Any], T | None]) -> T | None:
+        """As `read`, but the same content is parsed only once, so the caller must not change the result."""
+        return self._read(parse, _parse_once)
+
+    def _read(self, parse: Callable[[Any], T | None], apply: Callable[[Any, bytes], Any]) -> T | None:
         try:
             content = self._cfs.read_fresh(self.path) if self._fresh else self._cfs.read(self.path)
         except FileNotFoundError:
             return None
         try:
-            return None if content is None else parse(parse_json(content))
+            return None if content is None else apply(parse, content)
         except _DAMAGE as err:
             raise DamagedRecordError(str(err)) from err
 
@@ -58,3 +68,10 @@ class ClusterRecord:
 
     def exists(self) -> bool:
         return self._cfs.exists(self.path)
+
+
+def _parse(parse: Callable[[Any], Any], content: bytes) -> Any:
+    return parse(parse_json(content))
+
+
+_parse_once: Final = lru_cache(_MAX_SHARED)(_parse)

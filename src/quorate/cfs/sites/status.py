@@ -48,6 +48,10 @@ class NodeStatus:
     extra: dict[str, Any] = field(default_factory=dict)
 
 
+_decoded: Final[dict[str, tuple[bytes, NodeStatus]]] = {}
+"""By node: its last first value, which has the time and is published after the further parts."""
+
+
 def publish(cfs: Cfs, status: NodeStatus) -> None:
     values = to_values(status)
     by_guest = {name: values.pop(name) for name in _BY_GUEST}
@@ -68,15 +72,13 @@ def withdraw(cfs: Cfs) -> None:
 
 
 def read_statuses(cfs: Cfs, now: float) -> dict[str, NodeStatus]:
-    """Return the fresh ones by node."""
+    """Return the fresh ones by node. They are shared, so the caller must not change them."""
     found = {}
     for node, value in cfs.status_of_all(KEY).items():
         with suppress(ValueError, LookupError):
-            values = unpack(value)
-            for number in range(1, values.pop("parts")):
-                for name, entries in unpack(cfs.status_get(f"{KEY}-{number}", node) or b"").items():
-                    values[name].update(entries)
-            if abs(now - (status := from_values(NodeStatus, values)).time) < FRESH_SECONDS:
+            if node not in _decoded or _decoded[node][0] != value:
+                _decoded[node] = value, _decode(cfs, node, value)
+            if abs(now - (status := _decoded[node][1]).time) < FRESH_SECONDS:
                 found[node] = status
     return found
 
@@ -90,3 +92,11 @@ def copy_time(statuses: Mapping[str, NodeStatus], node: str, link_id: str) -> fl
     return float(
         max([standby["time"], *(time for state, time in confirmations if state == standby["state"])])
     )
+
+
+def _decode(cfs: Cfs, node: str, first: bytes) -> NodeStatus:
+    values = unpack(first)
+    for number in range(1, values.pop("parts")):
+        for name, entries in unpack(cfs.status_get(f"{KEY}-{number}", node) or b"").items():
+            values[name].update(entries)
+    return from_values(NodeStatus, values)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from typing import Final
 
 from quorate.cfs.client import Cfs
@@ -51,7 +51,7 @@ def write_site(cfs: Cfs, name: str, site: Site | None) -> None:
 def read_link(cfs: Cfs, vmid: int, *, fresh: bool = False) -> Link | None:
     path = SITE_LINKS.at(vmid)
     try:
-        return ClusterRecord(cfs, path, fresh=fresh).read(parse_link)
+        return ClusterRecord(cfs, path, fresh=fresh).read_shared(parse_link)
     except DamagedRecordError as err:
         raise DamagedRecordError(
             f"'/etc/pve/{path}' is damaged ({err}), so it is unknown which site owns guest {vmid}: if it does"
@@ -73,7 +73,7 @@ def read_links(cfs: Cfs, vmids: Iterable[int] | None = None) -> tuple[dict[int, 
 
 def linked_ids(cfs: Cfs) -> set[int]:
     try:
-        stems = [path.stem for path in (cfs.root / SITE_LINKS.directory).iterdir()]
+        stems = [name.rpartition(".")[0] for name in os.listdir(cfs.root / SITE_LINKS.directory)]  # noqa: PTH208
     except FileNotFoundError:
         return set()
     except OSError as err:
@@ -106,10 +106,15 @@ def write_link(cfs: Cfs, vmid: int, link: Link | None) -> None:
     note_change(cfs)
 
 
-def read_serial(cfs: Cfs) -> bytes:
-    with suppress(FileNotFoundError):
-        return cfs.read(SERIAL)
-    return b""
+def read_serial(cfs: Cfs) -> tuple[int, int] | None:
+    """Return a value that changes with every record. It is cheap to poll: the kernel caches a ``stat``."""
+    try:
+        status = os.stat(f"{cfs.root}/{SERIAL}")  # noqa: PTH116 - a Path costs more than the call
+    except FileNotFoundError:
+        return None
+    except OSError as err:
+        raise CfsError(f"unable to read '/etc/pve/{SERIAL}' - {err.strerror}") from err
+    return status.st_ino, status.st_mtime_ns  # each change replaces the file
 
 
 def note_change(cfs: Cfs) -> None:

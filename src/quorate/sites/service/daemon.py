@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import select
 import signal
@@ -18,7 +19,8 @@ from quorate.base.failures import Failures
 from quorate.base.notification import tell_ready
 from quorate.base.settings import Settings
 from quorate.cfs.errors import CfsError
-from quorate.cfs.sites import clearance, status as statuses, store
+from quorate.cfs.sites import clearance, status as statuses
+from quorate.config.maintenance.fields import to_values
 from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import Link, Site
 from quorate.guests.workflows.registry import import_types
@@ -30,14 +32,15 @@ from quorate.sites.service.board import Board
 from quorate.sites.service.children import Children, LogOutput
 from quorate.sites.service.link_keeper import LinkKeeper
 from quorate.sites.service.messenger import keep_exchanging
+from quorate.sites.service.records import Records
 from quorate.sites.service.scheduler import keep_sending
 from quorate.sites.service.upkeep import run_upkeep, stop_tracking
 from quorate.sites.settling import settle, start_waiting
 
 ROUND_SECONDS: Final = 0.2
 PUBLISH_SECONDS: Final = 1.0
-RELOAD_SECONDS: Final = 5.0
-"""For what changes no record, such as a guest's migration."""
+QUIET_PUBLISH_SECONDS: Final = 3.0
+"""Instead, while no child reports anything and no record changes."""
 RETRY_SECONDS: Final = 5.0
 UPKEEP_SECONDS: Final = 60.0
 START_CHECK_SECONDS: Final = 600.0
@@ -80,8 +83,8 @@ class _Daemon:
         self._local: dict[int, Link] = {}
         self._untracked: dict[int, Link] = {}
         self._retry: dict[int, float] = {}
-        self._serial, self._quorate = b"", host.clock.monotonic()
-        self._next_round = self._next_load = self._next_publish = self._next_upkeep = self._next_check = 0.0
+        self._records, self._quorate = Records(host.cfs), host.clock.monotonic()
+        self._next_round = self._next_publish = self._next_quiet = self._next_upkeep = self._next_check = 0.0
         self._published: tuple[object, float] = (None, 0.0)
 
     def run_round(self) -> None:
@@ -90,7 +93,9 @@ class _Daemon:
             [self._listener, self._board.inbox], [], [], max(0.0, self._next_round - clock.monotonic())
         )[0]
         try:
-            self._board.collect()
+            if self._board.inbox in ready:
+                self._board.collect()
+                self._next_quiet = 0.0
             if self._listener in ready:
                 self._accept()
             if (now := clock.monotonic()) >= self._next_round:
@@ -120,25 +125,21 @@ class _Daemon:
     def _follow(self, now: float) -> None:
         for children in (self._sessions, self._workers):
             for _ in children.reap():
-                self._next_load = (
-                    min(self._next_load, now + 1) if children is self._workers else self._next_load
-                )
+                self._next_quiet = 0.0
         for vmid, _ in self._jobs.reap():
-            self._retry[vmid], self._next_load = now + RETRY_SECONDS, now
-        if (serial := store.read_serial(self._host.cfs)) != self._serial or now >= self._next_load:
-            self._load(now, is_changed=serial != self._serial)
-            self._serial, self._next_load = serial, now + RELOAD_SECONDS
-        if now >= self._next_publish:
-            self._next_publish = now + PUBLISH_SECONDS
+            self._retry[vmid] = now + RETRY_SECONDS
+            self._records.expire()
+        if self._records.refresh(now):
+            self._load(now)
+        if now >= self._next_publish and now >= self._next_quiet:
+            self._next_publish, self._next_quiet = now + PUBLISH_SECONDS, now + QUIET_PUBLISH_SECONDS
+            self._start_workers()
             self._publish(now)
 
-    def _load(self, now: float, *, is_changed: bool) -> None:
-        host, cfs, before = self._host, self._host.cfs, self._local
-        sites, self._links = store.read_sites(cfs), store.read_links(cfs)[0]
-        guests, self._board.vmids = cfs.guests(), {link.id: vmid for vmid, link in self._links.items()}
-        self._local = {
-            v: link for v, link in self._links.items() if v in guests and guests[v].node == host.node
-        }
+    def _load(self, now: float) -> None:
+        before, sites, self._links = self._local, self._records.sites, self._records.links
+        self._board.vmids = {link.id: vmid for vmid, link in self._links.items()}
+        self._local = self._records.links_on(self._host.node)
         for vmid, link in self._local.items():
             if vmid in before and before[vmid].ownership != link.ownership:
                 self._retry.pop(vmid, None)
@@ -151,9 +152,7 @@ class _Daemon:
         if sites != self._sites:
             self._next_upkeep = self._next_check = now
         self._sites = sites
-        self._start_workers()
-        if is_changed:
-            self._next_publish = now
+        self._next_publish = self._next_quiet = now
 
     def _start_workers(self) -> None:
         wanted = {
@@ -199,9 +198,8 @@ class _Daemon:
         cleared = self._share_clearances(others) if is_quorate else {}
         busy = sorted({run["site"] for run in board.status.sent.values() if run.get("running")})
         status = replace(board.status, **self._link.status, cleared=cleared, busy=busy)
-        if (text := repr(status)) != self._published[0] or now - self._published[
-            1
-        ] > statuses.FRESH_SECONDS / 4:
+        last, published = self._published
+        if (text := json.dumps(to_values(status))) != last or now - published > statuses.FRESH_SECONDS / 4:
             statuses.publish(host.cfs, replace(status, time=host.clock.now()))
             self._published = text, now
         if is_quorate:

@@ -24,8 +24,10 @@ from quorate.sites.messages import PeerView
 from quorate.sites.overview import GONE
 from quorate.sites.service.board import Board
 
-OWNER_SECONDS: Final = 3.0
+OWNER_SECONDS: Final = 5.0
 """Between exchanges. A guest that was taken over stops this long after the sites have contact again."""
+EXCHANGES_PER_LIMIT: Final = 5
+"""Within a guest's ``max-loss``, since only an exchange confirms the standby of an idle guest."""
 STANDBY_SECONDS: Final = 15.0
 RESPONSE_SECONDS: Final = 20.0
 RETRY_SECONDS: Final = 0.5
@@ -70,7 +72,9 @@ def _exchange(host: Host, board: Board, site: Site, connection: Connection, tell
     }
     board.post("peers", peers)
     is_passive = all(link.ownership.role is Role.STANDBY for link in links.values())
-    return STANDBY_SECONDS if is_passive else OWNER_SECONDS
+    if is_passive:
+        return STANDBY_SECONDS
+    return min(OWNER_SECONDS, *(link.max_loss / EXCHANGES_PER_LIMIT for link in links.values()))
 
 
 def _note_response(host: Host, vmid: int, told: Link, entry: exchange.Entry | None) -> Mapping[str, object]:

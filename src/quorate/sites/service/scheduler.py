@@ -10,7 +10,6 @@ from typing import Any, Final, NoReturn
 
 from quorate.base.dataclass import dataclass
 from quorate.base.failures import Failures
-from quorate.cfs.sites import store as records
 from quorate.cfs.sites.status import NodeStatus, read_statuses
 from quorate.config.guest import path_of
 from quorate.config.sites.records import JOB, Link, Site
@@ -25,12 +24,12 @@ from quorate.sites.sending.run import send_guest
 from quorate.sites.sending.verification import slice_due
 from quorate.sites.service.board import Board
 from quorate.sites.service.children import Children
+from quorate.sites.service.records import Records
 from quorate.storage.names import TREE_IMAGE
 from quorate.storage.replicas.survey import Survey
 from quorate.storage.storages import Storages
 
 ROUND_SECONDS: Final = 0.25
-RELOAD_SECONDS: Final = 5.0
 CHECKS_PER_LIMIT: Final = 15
 """Checks within a guest's ``max-loss``: every 4 s by default, which leaves a slow run time to catch up."""
 SHORTEST_INTERVAL: Final = 2.0
@@ -45,7 +44,7 @@ MAX_FRESH_RUNS: Final = 6
 """A run that has taken `LONG_SECONDS` makes room for another, so that a first copy starves no guest."""
 MAX_FIRST_RUNS: Final = 4
 LONG_SECONDS: Final = 10.0
-MAX_BACKOFF: Final = 30.0
+MAX_BACKOFF: Final = 15.0
 CONFIRM_SECONDS: Final = 20.0
 """After this the other site must report the state that it was sent, or get another run."""
 
@@ -87,18 +86,15 @@ class _Scheduler:
         self._host, self._board = host, board
         self._senders: dict[int, _Sender] = {}
         self._runs = Children[int]("pve-sites-run")
-        self._serial, self._loaded = b"", 0.0
+        self._records = Records(host.cfs)
 
     def run_round(self) -> None:
         now = self._host.clock.monotonic()
         for vmid, result in self._runs.reap():
             if vmid in self._senders:
                 self._finish(vmid, self._senders[vmid], result or {"error": "the run was killed"}, now)
-        if (
-            serial := records.read_serial(self._host.cfs)
-        ) != self._serial or now - self._loaded > RELOAD_SECONDS:
+        if self._records.refresh(now):
             self._load()
-            self._serial, self._loaded = serial, now
         idle = {
             v: each
             for v, each in self._senders.items()
@@ -117,18 +113,13 @@ class _Scheduler:
                 self._start(vmid, idle[vmid], now)
 
     def _load(self) -> None:
-        cfs, senders = self._host.cfs, {}
-        guests = {vmid: guest for vmid, guest in cfs.guests().items() if guest.node == self._host.node}
-        sites = {site.id: site for site in records.read_sites(cfs).values()}
-        for vmid, link in records.read_links(cfs, guests)[0].items():
+        guests, senders = self._records.guests, {}
+        sites = {site.id: site for site in self._records.sites.values()}
+        for vmid, link in self._records.links_on(self._host.node).items():
             if link.is_active and link.is_sending and link.site in sites:
                 known = self._senders.get(vmid)
                 if known is None or known.link.ownership.epoch != link.ownership.epoch:
                     known = _Sender(link=link, site=sites[link.site], kind=guests[vmid].kind)
-                elif known.failures:
-                    known.not_before = min(
-                        known.not_before, self._host.clock.monotonic() + RELOAD_SECONDS * 2
-                    )
                 known.link, known.site, senders[vmid] = link, sites[link.site], known
         for vmid in self._runs.running.keys() & self._senders.keys() - senders.keys():
             self._runs.stop(vmid)
