@@ -177,9 +177,7 @@ def _effects(host: Host, request: Request, guest: GuestState) -> list[Effect]:
     else:
         ago = age_text(max(0.0, host.clock.now() - moment))
         loss = f"Guest {vmid} continues from {time_text(moment)} ({ago} ago), without any later write."
-    fate = (
-        "is stopped there at once" if guest.is_in_contact else "is stopped there when the sites have contact"
-    )
+    fate = "is stopped there as soon as the sites have contact"  # a link that has just failed still looks up
     return [
         Effect(Kind.DELETE, subject, loss, vmid),
         Effect(Kind.STOP, subject, f"If guest {vmid} runs at {site}, it {fate}.", vmid),
