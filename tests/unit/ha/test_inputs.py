@@ -8,8 +8,8 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.ha.daemons import inputs as module
-from quorate.ha.daemons.inputs import Inputs
+from quorate.cluster import inputs as module
+from quorate.cluster.inputs import Inputs
 from quorate.ipc import codec, operations
 from quorate.ipc.shared import SharedClient
 from quorate.pmxcfs.ipc.connection import Peer

@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.errors import CfsError
+from quorate.cluster.inputs import POLL_SECONDS, Inputs
 from quorate.config.availability.ha import COMMANDS_FILE, MANAGER_FILE
 from quorate.config.availability.ha_state import dump_manager_status
 from quorate.config.availability.ha_timers import MANAGER_LOCK
@@ -17,7 +18,6 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.workflows.ha_recovery import take_over
 from quorate.ha.daemons.executor import Executor, Handlers
 from quorate.ha.daemons.fence_notice import fencing_event, replica_event
-from quorate.ha.daemons.inputs import POLL_SECONDS, Inputs
 from quorate.ha.daemons.loop import run_loop
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm

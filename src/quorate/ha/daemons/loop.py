@@ -10,7 +10,7 @@ import signal
 import time
 from typing import Final, Protocol
 
-from quorate.ha.daemons.inputs import POLL_SECONDS, Inputs
+from quorate.cluster.inputs import POLL_SECONDS, Inputs
 from quorate.ha.engine.effects import RoundResult
 
 _log = logging.getLogger(__name__)

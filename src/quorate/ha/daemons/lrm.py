@@ -9,12 +9,12 @@ from typing import Final
 
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
+from quorate.cluster.inputs import Inputs
 from quorate.config.availability.ha import MANAGER_FILE
 from quorate.config.availability.ha_state import dump_agent_status
 from quorate.guests.core.errors import GuestError
 from quorate.guests.workflows.registry import import_types
 from quorate.ha.daemons.executor import Executor, Handlers
-from quorate.ha.daemons.inputs import Inputs
 from quorate.ha.daemons.jobs import possibly_running
 from quorate.ha.daemons.loop import run_loop
 from quorate.ha.daemons.pausing import Pausing

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import signal
 import socket
 from collections import Counter
@@ -35,9 +34,11 @@ from quorate.sites.service.messenger import keep_exchanging
 from quorate.sites.service.records import Records
 from quorate.sites.service.scheduler import keep_sending
 from quorate.sites.service.upkeep import run_upkeep, stop_tracking
+from quorate.sites.service.wakeups import Wakeups, listening
 from quorate.sites.settling import settle, start_waiting
 
 ROUND_SECONDS: Final = 0.2
+"""At least, between two rounds."""
 PUBLISH_SECONDS: Final = 1.0
 QUIET_PUBLISH_SECONDS: Final = 3.0
 """Instead, while no child reports anything and no record changes."""
@@ -59,8 +60,8 @@ def serve(settings: Settings) -> None:
     (runtime / "started").touch()
     host = Host(settings=settings, out=LogOutput())
     _allow_bbr(host)
-    with listen_at(session_socket(settings), owner=LINK_UID) as listener:
-        daemon = _Daemon(host, listener)
+    with listen_at(session_socket(settings), owner=LINK_UID) as listener, listening(host.cfs) as wakeups:
+        daemon = _Daemon(host, listener, wakeups)
         tell_ready()
         try:
             while True:
@@ -70,7 +71,8 @@ def serve(settings: Settings) -> None:
 
 
 class _Daemon:
-    def __init__(self, host: Host, listener: socket.socket) -> None:
+    def __init__(self, host: Host, listener: socket.socket, wakeups: Wakeups) -> None:
+        self._wakeups = wakeups
         self._host, self._listener, self._board = host, listener, Board(host.settings)
         self._link, self._failures, self._numbers = LinkKeeper(host), Failures(), count()
         private = (listener, self._board.inbox)
@@ -89,9 +91,12 @@ class _Daemon:
 
     def run_round(self) -> None:
         clock = self._host.clock
-        ready = select.select(
-            [self._listener, self._board.inbox], [], [], max(0.0, self._next_round - clock.monotonic())
-        )[0]
+        due = self._next_round if self._jobs.running else max(self._next_publish, self._next_quiet)
+        sockets = (self._listener, self._board.inbox)
+        ready = self._wakeups.sleep(max(due, self._next_round) - clock.monotonic(), sockets)
+        self._wakeups.request()
+        if {*ready} - {*sockets}:  # a record has changed
+            self._next_publish = self._next_quiet = 0.0
         try:
             if self._board.inbox in ready:
                 self._board.collect()

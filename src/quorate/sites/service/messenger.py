@@ -8,7 +8,6 @@ from dataclasses import fields
 from typing import Final, NoReturn
 
 from quorate.base.failures import Failures
-from quorate.base.waiting import wait_until
 from quorate.cfs.guest_records.table import WRITE_TOKEN
 from quorate.cfs.sites import clearance, store
 from quorate.cfs.sites.status import read_statuses
@@ -23,6 +22,7 @@ from quorate.sites.link.sockets import open_stream
 from quorate.sites.messages import PeerView
 from quorate.sites.overview import GONE
 from quorate.sites.service.board import Board
+from quorate.sites.service.wakeups import Wakeups, listening
 
 OWNER_SECONDS: Final = 5.0
 """Between exchanges. A guest that was taken over stops this long after the sites have contact again."""
@@ -31,10 +31,14 @@ EXCHANGES_PER_LIMIT: Final = 5
 STANDBY_SECONDS: Final = 15.0
 RESPONSE_SECONDS: Final = 20.0
 RETRY_SECONDS: Final = 0.5
-POLL_SECONDS: Final = 0.2
 
 
 def keep_exchanging(host: Host, board: Board, site: Site) -> NoReturn:
+    with listening(host.cfs) as wakeups:
+        _keep_exchanging(host, board, site, wakeups)
+
+
+def _keep_exchanging(host: Host, board: Board, site: Site, wakeups: Wakeups) -> NoReturn:
     teller, failures, what, reported = exchange.Teller(host), Failures(), f"reach site '{site.name}'", ""
     while True:
         try:
@@ -45,12 +49,21 @@ def keep_exchanging(host: Host, board: Board, site: Site) -> NoReturn:
                     pause = _exchange(host, board, site, connection, teller)
                     board.post("contacts", {site.name: {"time": host.clock.now(), "error": (reported := "")}})
                     failures.ended(what)
-                    wait_until(lambda: store.read_serial(host.cfs) != serial, pause, POLL_SECONDS, host.clock)  # noqa: B023
+                    _await_change(host, wakeups, serial, pause)
         except FAILURES as err:
             failures.began(what, err, warn=False)  # health reports an outage that lasts
             if one_line(err) != reported:
                 board.post("contacts", {site.name: {"error": (reported := one_line(err))}})
             host.clock.sleep(RETRY_SECONDS)
+
+
+def _await_change(host: Host, wakeups: Wakeups, serial: object, seconds: float) -> None:
+    end = host.clock.monotonic() + seconds
+    while (left := end - host.clock.monotonic()) > 0:
+        wakeups.request()
+        if store.read_serial(host.cfs) != serial:
+            return
+        wakeups.sleep(left)
 
 
 def _exchange(host: Host, board: Board, site: Site, connection: Connection, teller: exchange.Teller) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import field
@@ -25,11 +26,14 @@ from quorate.sites.sending.verification import slice_due
 from quorate.sites.service.board import Board
 from quorate.sites.service.children import Children
 from quorate.sites.service.records import Records
+from quorate.sites.service.wakeups import listening
 from quorate.storage.names import TREE_IMAGE
 from quorate.storage.replicas.survey import Survey
 from quorate.storage.storages import Storages
 
 ROUND_SECONDS: Final = 0.25
+"""While a run is going on."""
+MIN_PAUSE: Final = 0.01
 CHECKS_PER_LIMIT: Final = 15
 """Checks within a guest's ``max-loss``: every 4 s by default, which leaves a slow run time to catch up."""
 SHORTEST_INTERVAL: Final = 2.0
@@ -69,16 +73,25 @@ class _Sender:
         interval = max(SHORTEST_INTERVAL, self.link.max_loss / CHECKS_PER_LIMIT)
         return interval if self.last.get("is_running", True) else interval * STOPPED_FACTOR
 
+    @property
+    def next_round(self) -> float:
+        """Guests with the same interval are checked together, at its multiples."""
+        check = 0.0 if self.is_due else (self.checked // self.interval + 1) * self.interval
+        return max(check, self.not_before)
+
 
 def keep_sending(host: Host, board: Board) -> NoReturn:
     scheduler, failures, what = _Scheduler(host, board), Failures(), "schedule the runs to other sites"
-    while True:
-        try:
-            scheduler.run_round()
-            failures.ended(what)
-        except FAILURES as err:
-            failures.began(what, err, warn=False)  # such as while pmxcfs restarts
-        host.clock.sleep(ROUND_SECONDS)
+    with listening(host.cfs) as wakeups:
+        while True:
+            wakeups.request()
+            try:
+                scheduler.run_round()
+                failures.ended(what)
+                wakeups.sleep(scheduler.pause())
+            except FAILURES as err:
+                failures.began(what, err, warn=False)  # such as while pmxcfs restarts
+                host.clock.sleep(ROUND_SECONDS)
 
 
 class _Scheduler:
@@ -100,17 +113,20 @@ class _Scheduler:
             for v, each in self._senders.items()
             if v not in self._runs.running and now >= each.not_before
         }
-        if due := {
-            v: each
-            for v, each in idle.items()
-            if not each.is_due and now // each.interval != each.checked // each.interval
-        }:
+        if due := {v: each for v, each in idle.items() if not each.is_due and now >= each.next_round}:
             self._check(due, now)
         for vmid in sorted(
             (vmid for vmid, each in idle.items() if each.is_due), key=lambda vmid: idle[vmid].began
         ):
             if self._has_room(idle[vmid], now):
                 self._start(vmid, idle[vmid], now)
+
+    def pause(self) -> float:
+        """Return the seconds until the next round has work, unless a record changes."""
+        if self._runs.running:
+            return ROUND_SECONDS
+        next_round = min((each.next_round for each in self._senders.values()), default=math.inf)
+        return max(MIN_PAUSE, next_round - self._host.clock.monotonic())
 
     def _load(self) -> None:
         guests, senders = self._records.guests, {}
