@@ -47,7 +47,9 @@ def endpoint(lab):
         sh(target, f"pveum role add R{number} --privs {privilege}")
         sh(target, f"pveum acl modify {path} --users mover@pve --roles R{number}")
     token = json.loads(sh(target, "pveum user token add mover@pve move --privsep 0 --output-format json"))
-    parts = f"apitoken=PVEAPIToken=mover@pve!move={token['value']},fingerprint={sh(target, FINGERPRINT).strip()}"
+    parts = (
+        f"apitoken=PVEAPIToken=mover@pve!move={token['value']},fingerprint={sh(target, FINGERPRINT).strip()}"
+    )
     return f"'host={target.address()},{parts}'"
 
 
@@ -96,7 +98,8 @@ def test_running_vm_and_container_move_and_are_deleted_at_the_source(lab, endpoi
     assert_unpaired(source, target)
 
 
-def test_refusals_change_nothing(lab, endpoint):
+def test_refusals_change_nothing(lab, endpoint, allow_warnings):
+    allow_warnings("authentication failure")
     source, target = lab.nodes
     sh(source, f"qm create 103 {VM}")
     sh(source, "qm set 103 --scsi1 local:0.01,format=qcow2; qm set 103 --delete scsi1")

@@ -44,6 +44,11 @@ def pid(node, vmid):
     return node.read_file(f"/run/qemu-server/{vmid}.pid")
 
 
+def has_process(node, vmid):
+    """'qm status' does not show a QEMU that waits for a guest."""
+    return node.run(["systemctl", "is-active", f"{vmid}.scope"], check=False).returncode == 0
+
+
 def move(vm, source, target):
     """Check that the guest has continued with its memory and all its writes, and is sent back."""
     passes = vm.reports(source)[-1].passes
@@ -52,7 +57,7 @@ def move(vm, source, target):
     vm.verify(target)
     assert vm.reports(target)[0].passes >= passes > 1
     wait_for(lambda: vm.config(source).get("lock") == "standby", timeout=60, what="the former owner to park")
-    assert not is_running(source, vm.vmid)
+    assert not has_process(source, vm.vmid)
     source.run(["truncate", "-s", "0", vm.log])
     vm.wait_until_sent(source, vm.acknowledged())
     wait_status(target, vm.vmid, "a good standby", lambda row: row["state"] == "ok")
@@ -63,7 +68,7 @@ def assert_has_stayed(vm, home, away, before):
     wait_for(lambda: "lock" not in vm.config(home), timeout=120, what="the guest to be unlocked")
     vm.verify(home)
     assert pid(home, vm.vmid) == before
-    wait_for(lambda: not is_running(away, vm.vmid), timeout=120, what="the waiting QEMU to be killed")
+    wait_for(lambda: not has_process(away, vm.vmid), timeout=120, what="the waiting QEMU to be killed")
     assert not vm.reports(away)
     vm.wait_until_sent(away, vm.acknowledged())
 
@@ -90,6 +95,9 @@ def test_vm_keeps_running_if_the_standby_differs_the_link_fails_or_a_service_is_
         assert_has_stayed(vm, home, away, before)
         sh(away, "qm set 101 --skiplock 1 --memory 64")
 
+        def transferred():
+            return home.journal("pve-sites").count("guest 101: migration active")
+
         def cut_link():
             lab.cut(home.name)
             wait_for(lambda: "lock" not in vm.config(home), timeout=120, what="the move to be given up")
@@ -100,8 +108,10 @@ def test_vm_keeps_running_if_the_standby_differs_the_link_fails_or_a_service_is_
         sh(home, "qm set 101 --migrate_speed 1")
         for fault in (cut_link, lambda: sh(home, kill), lambda: sh(away, kill)):
             wait_status(away, 101, "a good standby", lambda row: row["state"] == "ok")
+            before_move = transferred()
             with away.start_process(["pvesr", "site", "takeover", "101", "--online"]) as task:
-                wait_for(lambda: is_running(away, 101), timeout=60, what="the waiting QEMU")
+                wait_for(lambda: transferred() > before_move, timeout=60, what="the transfer of the memory")
+                assert has_process(away, 101)
                 assert "is moving between the sites" in sh(away, "qm resume 101 --skiplock 1", fails=True)
                 fault()
                 assert task.wait(TASK_SECONDS) != 0

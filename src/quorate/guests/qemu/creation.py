@@ -176,9 +176,9 @@ def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storag
 def check_removable(host: Host, vmid: int, file: GuestFile, *, is_strict: bool = False) -> None:
     """Raise GuestError if the VM runs, is protected, or has disks that clones or other VMs are using."""
     check_stopped(host, vmid)
-    lifecycle.check_unneeded(
-        ConfigStore(host, vmid, "qemu"), file, owned_volumes(vmid, file), is_strict=is_strict
-    )
+    # A run of the other site may have a standby's disks open. A destroy interrupts it, and then checks them.
+    owned = [] if file.current.values.get("lock") == lifecycle.STANDBY else owned_volumes(vmid, file)
+    lifecycle.check_unneeded(ConfigStore(host, vmid, "qemu"), file, owned, is_strict=is_strict)
 
 
 def check_stopped(host: Host, vmid: int) -> None:
