@@ -58,10 +58,14 @@ def test_standby_has_the_writes_that_a_guest_made_on_another_node_before_it_retu
     vm.wait_until_sent(away, vm.acknowledged())
 
     vm.start(n1)
-    sh(n1, "qm migrate 100 n2 --online")
-    vm.wait_for_progress(n2)
-    vm.wait_until_sent(away, vm.acknowledged())
-    sh(n2, "qm stop 100")
+    compared = [node.journal("pve-sites").count("comparing 'share:100") for node in (n1, n2)]
+    for source, target in ((n1, n2), (n2, n1)):
+        sh(source, f"qm migrate 100 {target.name} --online")
+        vm.wait_for_progress(target)
+        vm.wait_until_sent(away, vm.acknowledged())
+    sh(n1, "qm stop 100")
+    wait_for(lambda: vm.read_disks(away) == vm.read_disks(n1), timeout=60, period=1, what="equal disks")
+    assert [node.journal("pve-sites").count("comparing 'share:100") for node in (n1, n2)] == compared
 
 
 def test_managed_and_replicated_guest_moves_through_relays_and_gets_its_protection_back(lab):

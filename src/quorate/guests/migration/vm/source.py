@@ -59,6 +59,7 @@ from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.run.termination import end_process
 from quorate.guests.qemu.write_tracking.markers import running_marker
+from quorate.guests.qemu.write_tracking.site_bitmaps import Carried, bitmap_names, carried_states
 from quorate.node.host import Host
 from quorate.storage.backends.files.image_files import BLOCK
 from quorate.storage.names import StorageError
@@ -101,9 +102,10 @@ class Journey(OutgoingMigration):
         """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
         self.replica: ReplicaTransfer | None = None
+        self.site_states: Carried = {}
 
     def sends_bitmaps(self) -> bool:
-        return (
+        return bool(self.site_states) or (
             "backup_bitmaps" in self.features
             and running_marker(self.host.settings, self.record.vmid).exists()
         )
@@ -192,6 +194,7 @@ class Here(SourceNode):
                 clock=self._host.clock,
                 replica=journey.replica,
                 with_bitmaps=journey.sends_bitmaps(),
+                site_bitmaps=bitmap_names(journey.site_states),
             )
         journey.arrived = self._host.clock.monotonic()
         if has_connections and journey.tunnel is not None:
@@ -373,6 +376,9 @@ class There(RemoteTarget):
         with failing():
             conf = dict(read_config(journey.host, journey.record.vmid).current.values)
             unlocked = inherited_locks(journey.host, journey.record.vmid, conf)
+            if "site_states" in journey.features:
+                carried = carried_states(journey.host, journey.record.vmid, conf)
+                journey.site_states = {key: states for key, states in carried.items() if key not in drives}
         if unlocked:
             journey.say(f"keeping locking=off for {', '.join(unlocked)}: the image is still locked")
         if way.hardware is not None and not way.hardware.kvm:
@@ -391,6 +397,7 @@ class There(RemoteTarget):
             shared_key=way.type == "tls",
             unlocked=unlocked,
             backup_bitmaps=journey.sends_bitmaps(),
+            site_states=journey.site_states,
             size_limits=way.volumes.size_limits,
         )
         values = {

@@ -36,11 +36,20 @@ from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.markers import running_marker
+from quorate.guests.qemu.write_tracking.site_bitmaps import Carried, expect_states
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 from quorate.storage.storages import Storages
 
-EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits", "backup_bitmaps", "shared_key")
+EXTENSIONS: Final = (
+    "config",
+    "nbd_tls",
+    "unlocked",
+    "size_limits",
+    "backup_bitmaps",
+    "shared_key",
+    "site_states",
+)
 """Optional fields of `Start`. A source, also of 0.5, sends only those that the target lists."""
 
 
@@ -65,7 +74,8 @@ class Start:
     unlocked: list[str] = field(default_factory=list)
     """Disks that a fenced node has left locked, and that the source runs without locking."""
     backup_bitmaps: bool = False
-    """The dirty bitmaps of incremental backups arrive with the memory."""
+    """The dirty bitmaps of incremental backups, or of ``site_states``, arrive with the memory."""
+    site_states: Carried = field(default_factory=dict)
     size_limits: Mapping[str, int] = field(default_factory=dict)
     """By key: what the guest sees of a volume that is larger. A target that lists it has storage drivers."""
 
@@ -104,6 +114,8 @@ class Destination(TargetNode):
             }
             texts = {key: drive.to_text() for key, drive in drives.items()}
             self._launch(conf | texts, wanted)
+            if wanted.site_states:
+                expect_states(host, vmid, conf, wanted.site_states)
             self.started = {"drives": texts}
             if wanted.shared_key:
                 self.started["key"] = new_key()

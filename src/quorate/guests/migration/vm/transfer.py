@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, Protocol
 
 from quorate.base.clock import Clock
@@ -115,6 +115,7 @@ def send_memory(
     clock: Clock,
     replica: Replica | None = None,
     with_bitmaps: bool = False,
+    site_bitmaps: Mapping[str, Collection[str]] | None = None,
 ) -> None:
     """Send the memory; return once all has arrived and the guest is paused here.
 
@@ -124,7 +125,7 @@ def send_memory(
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
     devices = [device_of(key) for key in mirrored]
-    mapping = BackupBitmaps(monitor).migration_mapping() if with_bitmaps else []
+    mapping = BackupBitmaps(monitor).migration_mapping(site_bitmaps or {}) if with_bitmaps else []
     chosen = capabilities(
         known,
         [*target],
@@ -133,7 +134,7 @@ def send_memory(
         with_bitmaps=bool(mapping),
     )
     if mapping:
-        say("the dirty bitmaps for incremental backups move along")
+        say("the dirty bitmaps for incremental backups and other sites move along")
         monitor.execute("migrate-set-parameters", {"block-bitmap-mapping": mapping})
     monitor.execute("migrate-set-capabilities", {"capabilities": chosen})
     if limit.speed:

@@ -6,7 +6,7 @@ is needed to interpret it, so QEMU can migrate it with the guest. Where one is l
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 from quorate.config.guest import DRIVES, is_true
@@ -48,11 +48,10 @@ class BackupBitmaps:
         self.drives = {key: drive for key, drive in graph.drive_nodes(monitor).items() if not drive.read_only}
         self._nodes = self._query_nodes()
 
-    def names(self, key: str) -> list[str]:
+    def names(self, key: str, further: Collection[str] = ()) -> list[str]:
         bitmaps = self._nodes[self.drives[key].node].get("dirty-bitmaps", ()) if key in self.drives else ()
-        return [
-            each["name"] for each in bitmaps if each.get("name", "").startswith(PREFIX) and each["recording"]
-        ]
+        recording = (each.get("name", "") for each in bitmaps if each["recording"])
+        return [name for name in recording if name.startswith(PREFIX) or name in further]
 
     def filename(self, key: str) -> str:
         return graph.node_path(self._nodes[self.drives[key].node]["file"])
@@ -92,8 +91,11 @@ class BackupBitmaps:
         finally:
             monitor.execute("blockdev-del", {"node-name": _MARKER_NODE})
 
-    def migration_mapping(self) -> list[dict[str, object]]:
-        """Return the ``block-bitmap-mapping`` for these bitmaps alone. Node names differ on the target."""
+    def migration_mapping(self, further: Mapping[str, Collection[str]]) -> list[dict[str, object]]:
+        """Return the ``block-bitmap-mapping`` for these bitmaps and the ``further`` ones, by key.
+
+        Node names differ on the target.
+        """
         return [
             {
                 "node-name": drive.node,
@@ -101,7 +103,7 @@ class BackupBitmaps:
                 "bitmaps": [{"name": name, "alias": name} for name in names],
             }
             for key, drive in self.drives.items()
-            if (names := self.names(key))
+            if (names := self.names(key, further.get(key, ())))
         ]
 
     def _query_nodes(self) -> dict[str, Any]:
