@@ -59,11 +59,14 @@ STORAGES = {
     "btrfs": (add_btrfs, {}),
     "thin": (add_thin, {"kernel": "uml"}),
     "zfs": (add_zfs, {"kernel": "qemu", "zfs": True}),
-    "rbd": (add_rbd, {"kernel": "uml", "ceph": True, "memory": 2560}),
+    "librbd": (add_rbd, {"ceph": True}),
+    "krbd": (add_rbd, {"kernel": "uml", "ceph": True, "memory": 2560}),
 }
+CASES = [(storage, kind) for storage in ("btrfs", "thin", "zfs") for kind in ("vm", "container")]
+CASES += [("librbd", "vm"), ("krbd", "container")]
 
 
-@pytest.fixture(scope="module", params=STORAGES)
+@pytest.fixture(scope="module")
 def storage(request):
     return request.param
 
@@ -160,7 +163,7 @@ def rehearsal(node, vmid, point):
     assert str(COPY) not in sh(node, "pvesm list main")
 
 
-@pytest.mark.parametrize("kind", ["vm", "container"])
+@pytest.mark.parametrize(("storage", "kind"), CASES, indirect=["storage"], scope="module")
 def test_guest_is_rehearsed_moved_taken_over_and_returned_with_its_content(nodes, storage, kind):
     home, away = nodes
     guest = Vm() if kind == "vm" else Container(storage)
