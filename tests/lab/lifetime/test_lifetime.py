@@ -325,6 +325,7 @@ def violations(kernel, seed, *, steps=STEPS, first=steps_with_repository, outage
     summarize(player, directory)
     assert player.succeeded["write"]
     assert player.succeeded["(disks read)"]
+    assert player.succeeded["(standbys caught up)"] or not player.world.has_site
     used = {each.step.args[-1] for each in player.played if each.step.name == "create"}
     assert used >= {*BLOCK_STORAGES}.intersection(player.world.storages)
     return [(vmid, text) for vmid, text, _ in player.findings]
