@@ -11,7 +11,7 @@ from typing import Final
 from quorate.node.host import Host
 from quorate.storage.backends.block import BlockDriver
 from quorate.storage.driver import Driver, Feature
-from quorate.storage.location import BlockDevice, File, block_node
+from quorate.storage.location import BlockDevice, File, RbdImage, block_node
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
 from quorate.storage.references import check_references, is_exposed
 from quorate.storage.replicas import clusters
@@ -106,7 +106,9 @@ class LocalVolumes:
         with driver.activated(volume) as location:
             if is_exposed(driver.host.cfs, volume):
                 check_references(driver.host.cfs, volume, location)
-            node = block_node(location) | ({} if writable else {"locking": "off"})
+            node = block_node(location) | (
+                {} if writable or isinstance(location, RbdImage) else {"locking": "off"}
+            )
             with served(f"json:{json.dumps({'file': node})}", volume.format, f"'{volid}'", options) as client:
                 is_device = isinstance(location, BlockDevice) and volume.format == "raw"
                 is_thin = is_device and driver.storage.kind in THIN_TYPES

@@ -12,6 +12,7 @@ Hold `locks.graph_lock`. Everything raises MonitorError or ViewError.
 from __future__ import annotations
 
 import json
+import re
 import socket
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -88,9 +89,17 @@ def has_views(blocks: Iterable[Any]) -> bool:
 
 
 def node_path(name: str) -> str:
-    """Return the file or device of a node. QEMU names one that has special options by their JSON."""
+    """Return the file or device of a node. QEMU names one that has special options by their JSON.
+
+    For a Ceph image, also from `Storages.path`, it is ``rbd:POOL[/NAMESPACE]/IMAGE``. Its other options
+    differ in a confined QEMU, so that does not show the Ceph cluster.
+    """
+    if name.startswith("rbd:"):
+        return "rbd:" + re.split(r"(?<!\\):", name)[1].replace("\\:", ":")
     options = json.loads(name.removeprefix("json:")) if name.startswith("json:") else name
     while isinstance(options, dict):
+        if options.get("driver") == "rbd":
+            return "rbd:" + "/".join(filter(None, map(options.get, ("pool", "namespace", "image"))))
         options = options.get("filename", options.get("file", ""))
     return str(options)
 

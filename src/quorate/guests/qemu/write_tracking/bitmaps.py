@@ -86,17 +86,19 @@ class QemuBitmaps:
         if any(drive.node not in by_name for drive in self.drives.values()):  # it is below a view
             nodes = self.monitor.execute("query-named-block-nodes", {"flat": True})
             by_name = {node["node-name"]: node for node in nodes}
+        paths = {key: graph.node_path(by_name[drive.node]["file"]) for key, drive in self.drives.items()}
         for key, drive in self.drives.items():
             if not drive.read_only:
-                node = by_name[drive.node]
-                self._keys[graph.node_path(node["file"])] = key
+                node, path = by_name[drive.node], paths[key]
+                if not path.startswith("rbd:") or [*paths.values()].count(path) == 1:  # of two Ceph clusters
+                    self._keys[path] = key
                 named = [bitmap for bitmap in node.get("dirty-bitmaps", ()) if "name" in bitmap]
                 self._counts[key] = {bitmap["name"]: bitmap["count"] for bitmap in named}
 
     def key_of(self, volid: str) -> str | None:
         """Return the drive through which QEMU writes to a volume."""
         if volid not in self._paths:
-            self._paths[volid] = self._storages.path(volid)
+            self._paths[volid] = graph.node_path(self._storages.path(volid))
         return self._keys.get(self._paths[volid])
 
     def states(self, volid: str) -> list[str] | None:

@@ -33,11 +33,11 @@ class CountedBitmaps:
         self._counts, self._path_of = counts, path_of
 
     def states(self, volid: str) -> Collection[str] | None:
-        return self._counts.get(self._path_of(volid))
+        return self._counts.get(node_path(self._path_of(volid)))
 
     def read(self, volid: str, state: str) -> Ranges:
         """Return a placeholder if anything has changed."""
-        return () if self._counts[self._path_of(volid)][state] == 0 else ((0, CLUSTER),)
+        return () if self._counts[node_path(self._path_of(volid))][state] == 0 else ((0, CLUSTER),)
 
     def add(self, volid: str, state: str) -> None:
         raise NotImplementedError
