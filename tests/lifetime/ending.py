@@ -34,12 +34,19 @@ def finish(player, play):
                     check(player, play, world.view.guests[vmid])
     for step in site_admin.discards(world):
         play(step)
+    if world.has_site and not world.abandoned:  # the next upkeep deletes a destroyed standby's copies
+        with player.judging(""):
+            _await(player, lambda: not _has_points(player), "a recovery point outlives its standby")
     for node in player.lab.nodes:
         _check_leftovers(player, node)
     with player.judging(""):
         _await(player, lambda: not _has_reservations(player), "a reservation in a pool outlives its task")
     for each in player.bystanders.changed():
         player.report("", ViolationError(5, f"{each.name} on {each.node} has changed"))
+
+
+def _has_points(player):
+    return any("-point-" in each for each in site.volumes_on(player.lab.node(AWAY), player.world.storages))
 
 
 def _has_reservations(player):
@@ -171,7 +178,8 @@ def _check_leftovers(player, node):
         is_replica = seen and seen.job and volume in seen.replicas.get(node.name, {}).get("volumes", ())
         image = re.sub(r"/\.(.*)\.staging(\.json)?$", r"/\1", volume)
         is_staging = seen and seen.job and seen.node == node.name and image in seen.volumes
-        if not (is_used or is_replica or is_staging or volume in said):
+        is_checked_elsewhere = seen and volume.startswith(SHARED) and seen.node != node.name
+        if not (is_used or is_replica or is_staging or is_checked_elsewhere or volume in said):
             text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"
             player.report(_owner(volume), ViolationError(4, text))
     _check_records(player, node, guests)
