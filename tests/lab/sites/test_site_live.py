@@ -108,9 +108,9 @@ def test_vm_keeps_running_if_the_standby_differs_the_link_fails_or_a_service_is_
         sh(home, "qm set 101 --migrate_speed 1")
         for fault in (cut_link, lambda: sh(home, kill), lambda: sh(away, kill)):
             wait_status(away, 101, "a good standby", lambda row: row["state"] == "ok")
-            before_move = transferred()
+            lines = transferred()
             with away.start_process(["pvesr", "site", "takeover", "101", "--online"]) as task:
-                wait_for(lambda: transferred() > before_move, timeout=60, what="the transfer of the memory")
+                wait_for(lambda old=lines: transferred() > old, timeout=60, what="the memory to be sent")
                 assert has_process(away, 101)
                 assert "is moving between the sites" in sh(away, "qm resume 101 --skiplock 1", fails=True)
                 fault()
