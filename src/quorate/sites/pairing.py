@@ -110,9 +110,9 @@ def add_for_migration(host: Host, site: Site, *, key: str = "", digest: str = ""
     host.run(["systemctl", "start", UNIT], check=False)
 
 
-def await_contact(host: Host, name: str, began: float) -> bool:
+def await_contact(host: Host, name: str, began: float, timeout: float = START_SECONDS) -> bool:
     """Return whether this node has had an exchange with the site since ``began``."""
-    return _await_daemon(host, lambda status: status.contacts.get(name, {}).get("time", 0) >= began)
+    return _await_daemon(host, lambda status: status.contacts.get(name, {}).get("time", 0) >= began, timeout)
 
 
 def update(host: Host, name: str, options: Mapping[str, Any]) -> None:
@@ -217,7 +217,7 @@ async def _request_pairing(invitation: Invitation, request: Mapping[str, object]
     )
 
 
-def _await_daemon(host: Host, is_ready: Callable[[NodeStatus], bool]) -> bool:
+def _await_daemon(host: Host, is_ready: Callable[[NodeStatus], bool], timeout: float = START_SECONDS) -> bool:
     """The other nodes' status daemons start theirs."""
     host.run(["systemctl", "start", UNIT], check=False)
 
@@ -225,4 +225,4 @@ def _await_daemon(host: Host, is_ready: Callable[[NodeStatus], bool]) -> bool:
         status = read_statuses(host.cfs, host.clock.now()).get(host.node)
         return status is not None and is_ready(status)
 
-    return wait_until(is_done, START_SECONDS, 0.1, host.clock)
+    return wait_until(is_done, timeout, 0.1, host.clock)

@@ -53,7 +53,7 @@ def test_damaged_offer_is_refused_or_names_no_file(fields):
 
 def test_standby_needs_every_device_and_a_bridge_for_every_nic():
     conf = {"net0": "virtio=BC:24:11:00:00:01,bridge=lan", "args": "-set by root"}
-    assert not [*standby_blockers(conf, ["args", "hookscript", "scsi0 (iops)"])]
+    assert not [*standby_blockers(conf, ["args", "freeze", "hookscript", "scsi0 (iops)"])]
     (lacking,) = standby_blockers(conf, ["hostpci0", "scsi1"])
     assert "hostpci0, scsi1" in lacking
     (unconnected,) = standby_blockers({**conf, "net1": "virtio=BC:24:11:00:00:02,link_down=1"}, [])

@@ -21,7 +21,7 @@ _MACHINE: Final = r"pc-(i440fx|q35)-\d{1,2}\.\d{1,2}(\.\d{1,2})?(\.pxe)?(\+pve\d
 _CPU: Final = rf"{_NAME}(,[+-]?{_NAME}(={_NAME})?)*"
 _MTUS: Final = r"(net\d{1,2}=\d{1,5}(,net\d{1,2}=\d{1,5})*)?"
 _INVISIBLE: Final = re.compile(
-    r"affinity|cicustom|cipassword|cpulimit|hookscript|(keep)?hugepages|vmstatestorage"
+    r"affinity|cicustom|cipassword|cpulimit|freeze|hookscript|(keep)?hugepages|vmstatestorage"
 )
 """Options that may stay behind, because the guest's devices do not depend on them."""
 

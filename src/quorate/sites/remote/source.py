@@ -20,13 +20,14 @@ from quorate.base.throttle import ProgressTimer
 from quorate.base.waiting import wait_until
 from quorate.cfs.sites import store
 from quorate.cluster.joining.peer import Peer, PeerError
-from quorate.config.guest import GuestFile, is_true
+from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.sites.ownership import Ownership, Role
 from quorate.config.sites.records import Link, Site
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.entries import entries
 from quorate.guests.migration.disks import target_of
+from quorate.guests.migration.vm.task import running_state
 from quorate.schema.plans import Effect, Kind, Plan, note, sentence
 from quorate.schema.properties import properties
 from quorate.sites import pairing, protection
@@ -38,7 +39,7 @@ from quorate.sites.invitation import with_port
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.link.endpoint import key_digest
 from quorate.sites.live.offer import owner_blockers, standby_blockers
-from quorate.sites.remote import ending
+from quorate.sites.remote import ending, filtering
 from quorate.sites.sending.selection import select_disks
 from quorate.sites.takeover import MOVE_SECONDS
 from quorate.storage.storages import Storages
@@ -47,7 +48,7 @@ PATH: Final = "/cluster/sites/incoming"
 REQUEST_SECONDS: Final = 25.0
 """Less than an API call may take, since the checks ask the target from within one."""
 OUTAGE_SECONDS: Final = 120.0
-"""For which the target's API may fail while its task runs."""
+"""For which the task waits for the target: its API, and the link. Several migrations queue for its locks."""
 ENDING_SECONDS: Final = 120.0
 POLL_SECONDS: Final = 0.5
 
@@ -73,8 +74,7 @@ class Request:
 class Migration:
     def __init__(self, guest: Guest, request: Request) -> None:
         self._guest, self._host, self._request = guest, guest.config.host, request
-        self._peer = Peer(request.host, pin=request.fingerprint, port=request.port, timeout=REQUEST_SECONDS)
-        self._peer.use_api_token(request.token)
+        self._peer = _connect(request, REQUEST_SECONDS)
         self._id, self._key = secrets.token_hex(16), secrets.token_hex(16)
         """The ID is that of the link, and of the site at either end."""
         self._moves_live = KINDS[guest.kind].moves_live
@@ -84,11 +84,16 @@ class Migration:
         """Run the checks of both clusters."""
         vmid, request, file = self._guest.vmid, self._request, self._guest.config.read()
         description = self._describe(file)
-        blockers = [*protection.old_nodes(self._host), *map(sentence, self._blockers(file, description))]
+        found = [*self._blockers(file, description)]
+        if lock := file.current.values.get("lock"):
+            found.insert(0, f"guest {vmid} is locked ({lock})")
+        if store.read_link(self._host.cfs, vmid, fresh=True) is not None:
+            found.append(f"guest {vmid} is linked to another site: see 'pvesr site status {vmid}'")
+        blockers = [*protection.old_nodes(self._host), *map(sentence, found)]
         if not blockers:
             theirs = self._call("POST", PATH, self._offer(description), form="plan")
             blockers += _parsed(lambda: [f"At the target: {one_line(each)}" for each in theirs["blockers"]])
-        behind = ", ".join([*description.dropped, *self._data_left(file)])
+        behind = ", ".join(self._behind(file, description))
         effects = [note(f"guest {vmid} arrives without: {behind}", vmid)] if behind else []
         if not self._moves_live and not self._guest.is_stopped():
             effects.append(Effect(Kind.STOP, f"guest {vmid}", f"Container {vmid} is restarted.", vmid))
@@ -103,10 +108,12 @@ class Migration:
         """``task``: the ID of the caller's own."""
         host, vmid, began = self._host, self._guest.vmid, self._host.clock.now()
         site = Site(name=ending.site_name(vmid), id=self._id, migration={"task": task})
+        self._peer = _connect(self._request, OUTAGE_SECONDS)
         pairing.add_for_migration(host, self._dialing(site), key=self._key)
         try:
             self._call("POST", PATH, self._offer(self._describe(self._guest.config.read())))
             self._copy(site, began)
+            self._check_again()
             self._follow(self._call("PUT", self._path, {}))
         finally:
             has_left = self._end(site)
@@ -115,10 +122,16 @@ class Migration:
         host.out.line(f"guest {vmid} is now guest {self._request.target_vmid} at {self._request.host}")
         if not self._request.deletes:
             host.out.line(f"it stays here, stopped and locked; to delete it, unlock and destroy guest {vmid}")
-        elif left := self._data_left(self._guest.config.read()):
+        elif left := self._data_left(file := self._guest.config.read(), self._describe(file)):
             raise SiteError(f"guest {vmid} has moved, but is kept here, since it has got {', '.join(left)}")
         else:
             destroy()
+
+    def _check_again(self) -> None:
+        """The guest is not locked during the copy, which can take hours. The handover checks its lock."""
+        description = self._describe(file := self._guest.config.read())
+        if blockers := [*self._blockers(file, description)]:
+            raise SiteError(f"guest {self._guest.vmid} has changed during the copy: {'; '.join(blockers)}")
 
     def _describe(self, file: GuestFile) -> Description:
         values = file.current.values
@@ -131,10 +144,6 @@ class Migration:
 
     def _blockers(self, file: GuestFile, description: Description) -> Iterator[str]:
         guest, values, vmid = self._guest, file.current.values, self._guest.vmid
-        if "lock" in values:
-            yield f"guest {vmid} is locked ({values['lock']})"
-        if store.read_link(self._host.cfs, vmid, fresh=True) is not None:
-            yield f"guest {vmid} is linked to another site: see 'pvesr site status {vmid}'"
         sent = {disk.key for disk in description.disks.values()}
         for entry in (each for each in entries(values) if each.is_attached and each.key not in sent):
             if not entry.volume.startswith("/"):
@@ -144,24 +153,44 @@ class Migration:
             yield f"guest {vmid} is running: use {option}"
         elif not guest.is_stopped() and self._moves_live:
             yield from (*owner_blockers(values), *standby_blockers(description.options, description.dropped))
+            if running_state(self._host, vmid)[0]:
+                yield f"guest {vmid} is paused: resume it first"
         if self._request.deletes and is_true(values.get("protection")):
             yield f"guest {vmid} is protected, so it cannot be deleted here"
-        if self._request.deletes and (left := self._data_left(file)):
+        if self._request.deletes and (left := self._data_left(file, description)):
             yield f"--delete would destroy what stays behind ({', '.join(left)}): delete that first"
 
-    def _data_left(self, file: GuestFile) -> list[str]:
-        unused = (entry.key for entry in entries(file.current.values) if not entry.is_attached)
-        return [*unused, *(f"snapshot '{name}'" for name in snapshots(file))]
+    def _behind(self, file: GuestFile, description: Description) -> list[str]:
+        """List all that the target does not get."""
+        pending = [f"the pending change of {key}" for key in self._pending(file) if key != "delete"]
+        pending += ["pending removals"] * ("delete" in self._pending(file))
+        return [*dict.fromkeys([*description.dropped, *pending, *self._data_left(file, description)])]
+
+    def _data_left(self, file: GuestFile, description: Description) -> list[str]:
+        """List the data that destroying the guest would delete, and that is not sent."""
+        guest, keys = self._guest, {disk.key for disk in description.disks.values()}
+        current = guest.volumes(file.current.values)
+        unsent = {*guest.owned_volumes(file)} - {each.volid for each in current if each.key in keys}
+        pending = (each for each in guest.volumes(self._pending(file)) if each.volid in unsent)
+        return [
+            *(each.key for each in current if each.volid in unsent),
+            *(f"the pending change of {each.key}" for each in pending),
+            *(f"snapshot '{name}'" for name in snapshots(file)),
+        ]
+
+    def _pending(self, file: GuestFile) -> Mapping[str, str]:
+        return file[name].values if (name := PENDING[self._guest.kind]) in file else {}
 
     def _offer(self, description: Description) -> dict[str, object]:
         nics = nics_of(description.options).values()
         bridges = {name for nic in nics if (name := properties(nic, "").get("bridge"))}
         storages = {disk.storage for disk in description.disks.values()}
+        rules = filtering.enforced_rules(self._host, self._guest.vmid, description.options)
         return {
             "vmid": self._request.target_vmid,
             "link": self._id,
             "key-digest": key_digest(self._key),
-            "guest": json.dumps(description.to_json()),
+            "guest": json.dumps(replace(description, firewall=rules).to_json()),
             "target-storage": _pairs(storages, self._request.storages),
             "target-bridge": _pairs(bridges, self._request.bridges),
             "shared": ",".join(storage_identities(self._host)),
@@ -181,7 +210,7 @@ class Migration:
 
     def _copy(self, site: Site, began: float) -> None:
         host, vmid = self._host, self._guest.vmid
-        if not pairing.await_contact(host, site.name, began):
+        if not pairing.await_contact(host, site.name, began, OUTAGE_SECONDS):
             raise SiteError(
                 f"the link to {self._request.host} has not come up: see 'journalctl -u pve-sites'"
             )
@@ -248,6 +277,12 @@ class Migration:
         except ClusterError as err:
             advice = "give the endpoint the 'fingerprint' that 'pvenode cert info' shows there"
             raise SiteError(f"the certificate of {target} is not trusted: {advice}") from err
+
+
+def _connect(request: Request, timeout: float) -> Peer:
+    peer = Peer(request.host, pin=request.fingerprint, port=request.port, timeout=timeout)
+    peer.use_api_token(request.token)
+    return peer
 
 
 def _pairs(names: set[str], mapping: Mapping[str, str]) -> str:

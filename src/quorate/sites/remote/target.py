@@ -11,10 +11,12 @@ from quorate.config.sites.records import Site
 from quorate.guests.core.config.store import taken
 from quorate.guests.migration.disks import parse_map
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import BridgeError, bridge_mtu
 from quorate.sites import pairing, takeover
 from quorate.sites.common_storage import common_storages
 from quorate.sites.description import Description
 from quorate.sites.errors import SiteError
+from quorate.sites.remote import filtering
 from quorate.sites.standby.creation import create_linked
 from quorate.sites.standby.storage import choose_storage
 
@@ -36,6 +38,12 @@ def blockers(
         except SiteError:
             target = parse_map(site.target_storage).get(disk.storage)
             yield f"storage '{target}' does not exist on node '{host.node}', or cannot hold '{disk.key}'"
+    for bridge in parse_map(site.target_bridge).values():
+        try:
+            bridge_mtu(host, bridge)
+        except BridgeError as err:
+            yield str(err)
+    yield from filtering.blockers(host, description.firewall)
 
 
 def accept(host: Host, vmid: int, site: Site, kind: str, key_digest: str) -> None:

@@ -7,11 +7,13 @@ from urllib.parse import urlencode
 import pytest
 
 from quorate.cfs.sites import store
+from quorate.config.fw.model import CLUSTER_FILE
 from quorate.config.sites.ownership import Ownership, Role
 from quorate.config.sites.records import MIGRATING, Link, Site
+from quorate.firewall import files
 from quorate.schema import ApiError
 from quorate.sites.description import Description, Disk
-from quorate.sites.remote import ending
+from quorate.sites.remote import ending, filtering
 from tests.support.guests.vm_api import api as api
 from tests.unit.api.cluster.replacing_client import client as client
 
@@ -36,6 +38,8 @@ def host(client, monkeypatch):
     for number, (path, privilege) in enumerate(grants.items()):
         client.run(f"POST /access/roles roleid=R{number}&privs={privilege}")
         client.run(f"PUT /access/acl path={path}&users={USER},other@pve&roles=R{number}")
+    (bridge := client.host.settings.at("/sys/class/net/dmz")).joinpath("bridge").mkdir(parents=True)
+    (bridge / "mtu").write_text("1500")
     return client.host
 
 
@@ -68,6 +72,36 @@ def test_token_gets_only_its_networks_and_storages_and_no_privileged_container(
         offer(client, guest, **changes)
     assert error.value.status == status
     assert (store.read_sites(host.cfs), 200 in host.cfs.guests_fresh()) == ({}, False)
+
+
+ENABLED = "[OPTIONS]\nenable: 1\n"
+
+
+@pytest.mark.parametrize(
+    ("cluster", "rules", "bridges", "cause"),
+    [
+        ("", "", "lan:dmz,wan:gone", "ridge 'gone' does not exist"),
+        ("", ENABLED, "lan:dmz", "firewall is off"),
+        (ENABLED, f"{ENABLED}[RULES]\nGROUP web\n", "lan:dmz", "ine 4 of the guest's firewall"),
+        (ENABLED, f"{ENABLED}[RULES]\nIN DROP -source dc/bad\n", "lan:dmz", "ine 4 of the guest's firewall"),
+    ],
+)
+def test_guest_that_would_lack_its_bridge_or_rules_is_refused(client, host, cluster, rules, bridges, cause):
+    files.write_text(host.cfs, CLUSTER_FILE, cluster)
+    with pytest.raises(ApiError) as error:
+        offer(client, replace(tagged(5), firewall=rules), **{"target-bridge": bridges})
+    assert cause in error.value.message.splitlines()[0]
+    assert 200 not in host.cfs.guests_fresh()
+
+
+def test_only_rules_that_the_source_enforces_are_required_of_the_target(host):
+    rules, nics = f"{ENABLED}[RULES]\nGROUP web\n", {"net0": f"{NIC},firewall=1"}
+    files.write_text(host.cfs, "firewall/7.fw", rules)
+    assert not filtering.enforced_rules(host, 7, nics)
+    files.write_text(host.cfs, CLUSTER_FILE, f"{ENABLED}[group web]\nIN ACCEPT -p tcp -dport 80\n")
+    assert not filtering.enforced_rules(host, 7, {"net0": NIC})
+    assert filtering.enforced_rules(host, 7, nics) == rules
+    assert not [*filtering.blockers(host, rules)]
 
 
 def test_only_the_migrations_user_discards_its_copy(client, host):

@@ -10,7 +10,6 @@ from quorate.api.operations.cluster.replication import host_of
 from quorate.api.operations.nodes.guest.common import require_privilege
 from quorate.api.operations.nodes.guest.creation import destroy_in_task
 from quorate.api.operations.nodes.guest.network_rights import require_networks
-from quorate.api.operations.sites.guests import unless_blocked
 from quorate.base.json_text import parse_json
 from quorate.cfs.log import record
 from quorate.cfs.sites.store import read_sites
@@ -60,7 +59,10 @@ def _accept(ctx: Context, vmid: str, link: str, key_digest: str, guest: str, **m
         migration={"user": ctx.user, "time": int(host.clock.now()), "nics": nics_of(description.options)},
     )
     found = target.blockers(host, int(vmid), site, description, maps["shared"].split(","))
-    unless_blocked(ctx, Plan(blockers=(*protection.old_nodes(host), *map(sentence, dict.fromkeys(found)))))
+    plan = Plan(blockers=(*protection.old_nodes(host), *map(sentence, dict.fromkeys(found))))
+    ctx.review(lambda: plan)
+    if plan.blockers:  # on one line, since the source reads the response's status line
+        raise ApiError(500, " ".join(plan.blockers))
     target.accept(host, int(vmid), site, description.kind, key_digest)
     record(ctx.settings, f"accepts guest {vmid} from another cluster", user=ctx.user)
 

@@ -90,7 +90,9 @@ def _map(name: str, text: str) -> dict[str, str]:
     try:
         return parse_map(text)
     except ValueError as err:
-        raise ApiError(400, VERIFICATION_FAILED, {name: str(err)}) from err
+        raise ApiError(
+            400, VERIFICATION_FAILED, {name: str(err).replace("storage ID", name.removeprefix("target-"))}
+        ) from err
 
 
 def _map_of(what: str) -> String:
