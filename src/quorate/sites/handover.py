@@ -30,6 +30,8 @@ from quorate.sites.standby.copy import Copy, write_copy
 from quorate.storage.storages import Storages
 
 SHORT_RUN_SECONDS: Final = 5.0
+SMALL_RUN_BYTES: Final = 64 << 10
+"""Such a run is slow for its fixed cost, as with many disks or a busy node, so no later one is shorter."""
 MAX_ROUNDS: Final = 5
 """Runs before the shutdown, until one is short: the guest is down for as long as the next one takes."""
 _RESTART_IF_LATE: Final = {"qemu": late_restart.request, "lxc": late_stop.watch}
@@ -72,12 +74,12 @@ def hand_over(guest: Guest, link: Link) -> None:
 
 
 def _catch_up(guest: Guest, site: Site, link: Link) -> bool:
-    """Return whether the runs have become short."""
+    """Return whether the runs have become as short as they can."""
     clock = guest.config.host.clock
     for _ in range(MAX_ROUNDS):
         began = clock.monotonic()
-        send_patiently(guest.config.host, guest.vmid, site, link)
-        if guest.is_stopped() or clock.monotonic() - began < SHORT_RUN_SECONDS:
+        is_small = send_patiently(guest.config.host, guest.vmid, site, link).written <= SMALL_RUN_BYTES
+        if guest.is_stopped() or is_small or clock.monotonic() - began < SHORT_RUN_SECONDS:
             return True
     return False
 
