@@ -99,8 +99,13 @@ class GuestState:
         yield from _of_takeover(self.peer, self.peer.get("dropped", ()), self.peer.get("rehearsal_error", ""))
 
     def _of_standby(self) -> Iterator[Problem]:
-        if self.site is None or self.peer.get("role") == GONE:
-            advice = f"'pvesr site takeover {self.vmid} --force' starts it here; otherwise destroy it"
+        is_orphan = self.site is None or self.peer.get("role") == GONE
+        if self.site is not None and self.site.migration and is_orphan:
+            text = "its migration was given up, and the guest stays at the source: destroy this copy"
+            yield Problem("unprotected", False, text)
+        elif is_orphan:
+            force = f"'pvesr site takeover {self.vmid} --force' starts it here"
+            advice = f"destroy it, or, if the guest runs nowhere else, {force}"
             yield Problem("unprotected", False, f"its guest is gone, or its site was removed: {advice}")
         elif self.peer.get("role") in (Role.STANDBY, Role.DEPOSED):
             yield Problem(

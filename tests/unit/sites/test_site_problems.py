@@ -78,3 +78,9 @@ def test_problems_name_their_cause_and_command():
     assert "'pvesr site takeover 100 --force'" in waiting.text
     assert "'ha-manager protect 100 --site b'" in replace(OWNER, link=FORCED).problems()[0].text
     assert replace(OWNER, copy_time=NOW - 600, sent={"error": "full"}).problems()[0].text.endswith(": full")
+
+
+def test_copy_of_a_failed_migration_is_not_advised_to_start():
+    site = Site(name="migration-100", id="s", migration={"user": "mover@pve"})
+    (problem,) = replace(STANDBY, site=site, peer={"role": GONE}).problems()
+    assert "--force" not in problem.text
