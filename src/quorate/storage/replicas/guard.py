@@ -14,7 +14,7 @@ from quorate.cfs.guest_records.table import LOOSE_VOLUMES
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.identity.name_uses import note_new_use
-from quorate.storage.names import guest_of
+from quorate.storage.names import StorageError, guest_of
 from quorate.storage.replicas.paths import has_record
 from quorate.storage.replicas.write_token import has_token, take_token
 
@@ -49,14 +49,22 @@ class ReplicaGuard:
 
     @contextmanager
     def preserving(self, volid: str) -> Iterator[None]:
-        """Wrap what changes an image's file but not its content, such as growing it or taking a snapshot."""
+        """Wrap what changes an image's file but not its content, such as growing it or taking a snapshot.
+
+        That also holds if it fails halfway, as on a full storage.
+        """
         with self._locked(volid) as (store, names):
             if store is None:
                 yield
                 return
             store.require_complete(names)
             entries = {name: entry for name in names if (entry := store.entry(name)) and entry.states}
-            yield
+            try:
+                yield
+            except StorageError:
+                with suppress(StorageError, OSError):  # the first error says more
+                    store.update(store.flushed(entries))
+                raise
             store.update(store.flushed(entries))
 
     def forget(self, volid: str, *, keep_owner: bool = False) -> str:
