@@ -28,7 +28,7 @@ from quorate.config.backup.jobs import select
 from quorate.config.backup.options import selection_problems
 from quorate.guests.core.config.store import ConfigStore, await_quorum
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.lifecycle import NOT_BACKED_UP
+from quorate.guests.core.lifecycle import NOT_BACKED_UP, STANDBY
 from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
 from quorate.tasks import TaskInterrupted, Upid, UpidError, start_worker
@@ -77,7 +77,7 @@ def select_guests(host: Host, given: Mapping[str, Any]) -> tuple[list[int], list
         local = (
             vmid
             for vmid, guest in guests.items()
-            if guest.node == host.node and _has_data(host, vmid, guest.kind)
+            if guest.node == host.node and _lock(host, vmid, guest.kind) not in NOT_BACKED_UP
         )
         return sorted(vmid for vmid in local if str(vmid) not in selection.excluded), []
     vmids = set(selection.vmids)
@@ -88,14 +88,20 @@ def select_guests(host: Host, given: Mapping[str, Any]) -> tuple[list[int], list
         nested = (pool for name, pool in pools.items() if f"{name}/".startswith(f"{selection.pool}/"))
         vmids = {int(vmid) for pool in nested for vmid in pool.vms} & guests.keys()
     external = {vmid for vmid in vmids if vmid in guests and guests[vmid].node != host.node}
+    if selection.pool is not None or given.get("job-id"):  # a job keeps naming a guest that has moved away
+        vmids -= {
+            vmid
+            for vmid in (vmids - external) & guests.keys()
+            if _lock(host, vmid, guests[vmid].kind) == STANDBY
+        }
     return sorted(vmids - external), sorted(external)
 
 
-def _has_data(host: Host, vmid: int, kind: str) -> bool:
+def _lock(host: Host, vmid: int, kind: str) -> str | None:
     try:
-        return ConfigStore(host, vmid, kind).read().current.values.get("lock") not in NOT_BACKED_UP
+        return ConfigStore(host, vmid, kind).read().current.values.get("lock")
     except GuestError:  # its backup reports that
-        return True
+        return None
 
 
 def start_backup(host: Host, user: str, request: Request) -> Upid:
