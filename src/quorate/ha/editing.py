@@ -16,6 +16,7 @@ from quorate.config.availability.ha import HaError
 from quorate.config.availability.ha_files import build_rule
 from quorate.config.availability.ha_model import Group, Problem, Rule
 from quorate.config.availability.ha_sections import Format, HaFile
+from quorate.config.guest import path_of
 from quorate.guests.core.config.sizing import current_section
 from quorate.ha.engine.pause.cover import why_cluster_resets
 from quorate.ha.engine.placement.rules import check_node_names, check_rules
@@ -53,6 +54,10 @@ def update_resource(
         store.check_not_in_error(sid)
     with _change(store, "update resources config failed"):
         store.check_digest(ha.RESOURCES, digest)
+        if (values.get("state", "ignored") != "ignored" or "state" in delete) and _is_standby(store, sid):
+            raise HaError(
+                f"resource '{sid}' is a standby of another site; 'pvesr site takeover' gives it back to HA"
+            )
         _check_group(store, values)
         store.update_resource(sid, _normalize_state(values), delete)
 
@@ -74,11 +79,9 @@ def check_guest(store: HaStore, sid: str) -> None:
         raise HaError(
             f"resource '{sid}' - guest with ID {vmid} is not a {'VM' if kind == 'vm' else 'container'}"
         )
-    directory = "qemu-server" if kind == "vm" else "lxc"
-    config = current_section(store.text(f"nodes/{guest.node}/{directory}/{vmid}.conf"))
-    if parse_boolean(config.get("template", "0")):
+    if parse_boolean(_guest_options(store, sid).get("template", "0")):
         raise HaError(f"resource '{sid}' is a template, which cannot be started; add a clone of it instead")
-    if config.get("lock") == "standby":
+    if _is_standby(store, sid):
         raise HaError(f"resource '{sid}' is a standby of another site; add it after 'pvesr site takeover'")
 
 
@@ -281,3 +284,15 @@ def _write_rules(store: HaStore, text: str, name: str, review: TextReview) -> No
         raise InvalidRuleError(name, errors[name])
     review(text)
     store.write(ha.RULES_FILE, text)
+
+
+def _is_standby(store: HaStore, sid: str) -> bool:
+    return _guest_options(store, sid).get("lock") == "standby"
+
+
+def _guest_options(store: HaStore, sid: str) -> Mapping[str, str]:
+    """Return none for a guest that does not exist."""
+    vmid = int(sid.partition(":")[2])
+    if (guest := store.cfs.guests().get(vmid)) is None:
+        return {}
+    return current_section(store.text(path_of(guest.node, guest.kind, vmid)))
