@@ -8,13 +8,16 @@ from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.sites.start_gate import refuse_linked
 from quorate.guests.core.volumes.deletion import check_unshared
+from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 
-def check_config(label: str, file: GuestFile) -> None:
+def check_config(host: Host, vmid: int, label: str, file: GuestFile) -> None:
+    refuse_linked(host, vmid, "unable to create template")
     if snapshots(file):
         raise GuestError(f"unable to create template, because {label} contains snapshots")
     if is_true(file.current.values.get("template")):

@@ -69,7 +69,7 @@ def make_template(host: Host, vmid: int) -> None:
 
 def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
     """Raise unless the container can become a template."""
-    templates.check_config("CT", file)
+    templates.check_config(host, vmid, "CT", file)
     if is_running(host.settings, vmid):
         raise GuestError("you can't convert a CT to template if the CT is running")
     if PENDING["lxc"] in file and file[PENDING["lxc"]].values:

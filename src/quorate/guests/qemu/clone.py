@@ -64,7 +64,7 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
 
 def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
     """Raise GuestError unless the VM can become a template."""
-    templates.check_config("VM", file)
+    templates.check_config(host, vmid, "VM", file)
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"unable to create template, because VM {vmid} is running")
 

@@ -27,6 +27,20 @@ def refuse_resume(host: Host, vmid: int) -> None:
                 raise GuestError(f"guest {vmid} is moving between the sites: see 'pvesr site status {vmid}'")
 
 
+def refuse_linked(host: Host, vmid: int, action: str) -> None:
+    """Refuse a change after which the guest could neither be sent nor taken over."""
+    if host.cfs.exists(SITE_LINKS.at(vmid)):
+        from quorate.cfs.sites import store
+
+        with raising(GuestError, CfsError):
+            link = store.read_link(host.cfs, vmid, fresh=True)
+            if link is not None and (site := store.site_of(host.cfs, link)) is not None:
+                raise GuestError(
+                    f"{action}, because guest {vmid} has a standby at site '{site.name}': stop sending it and"
+                    " destroy the standby there, or use a clone"
+                )
+
+
 def require_ownership(host: Host, vmid: int) -> None:
     """Refuse to start a guest that the other site owns, or may have taken while this one was down."""
     if not host.cfs.exists(SITE_LINKS.at(vmid)):
