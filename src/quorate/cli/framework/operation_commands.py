@@ -22,6 +22,7 @@ from quorate.cli.framework.plans import DRY_RUN, dry_run_option, print_plan
 from quorate.config.lines import plain_text
 from quorate.schema import (
     ApiError,
+    Array,
     Context,
     Null,
     Operation,
@@ -250,5 +251,6 @@ def _as_given(params: Mapping[str, Any], operation: Operation) -> dict[str, obje
         if isinstance(declared, PropertyString) and isinstance(value, Mapping):
             values[key] = declared.to_text(value)
         else:
-            values[key] = ",".join(value) if isinstance(value, list) else value
+            is_text = isinstance(value, list) and not isinstance(declared, Array)
+            values[key] = ",".join(value) if is_text else value
     return values
