@@ -53,6 +53,8 @@ class Description:
     disks: Mapping[str, Disk] = field(default_factory=dict)
     """By number."""
     firewall: str = ""
+    is_filtered: bool = False
+    """The ``firewall`` is in effect at the owner's site."""
     is_running: bool = False
     dropped: tuple[str, ...] = ()
     """The options that stay behind."""
@@ -64,6 +66,7 @@ class Description:
             "options": dict(self.options),
             "disks": {number: [*disk] for number, disk in self.disks.items()},
             "firewall": self.firewall,
+            "is_filtered": self.is_filtered,
             "is_running": self.is_running,
             "dropped": [*self.dropped],
         }
@@ -130,6 +133,7 @@ def accept(values: object) -> Description:
         options=options,
         disks=disks,
         firewall=firewall,
+        is_filtered=given.get("is_filtered") is True,
         is_running=given["is_running"] is True,
         dropped=tuple(sorted({*messages.notes(given["dropped"]), *refused})),
     )

@@ -14,6 +14,7 @@ from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import DEFAULT_MAX_LOSS, Link, Site
 from quorate.node.host import Host
 from quorate.sites.errors import SiteError
+from quorate.sites.filtering import recorded_gap
 
 SILENT_SECONDS: Final = 60.0
 """Without an exchange for this long, a site counts as unreachable. A standby's node asks every 15 s."""
@@ -21,11 +22,23 @@ REPAIR_SECONDS: Final = 7 * 86_400
 """For which a difference that a comparison has found stays reported."""
 GONE: Final = "gone"
 """In place of the role of a guest that the other site does not have."""
+FIREWALL_ADVICE: Final = (
+    "at the standby's site, enable the firewall, and create the aliases, IP sets and security groups it uses"
+)
 
 
 class Problem(NamedTuple):
     code: Literal[
-        "conflict", "waiting", "silent", "late", "failing", "moving", "unprotected", "incomplete", "repaired"
+        "conflict",
+        "waiting",
+        "silent",
+        "late",
+        "failing",
+        "moving",
+        "unprotected",
+        "incomplete",
+        "unfiltered",
+        "repaired",
     ]
     is_error: bool
     text: str
@@ -77,9 +90,10 @@ class GuestState:
         if self.is_conflict:
             advice = f"run 'pvesr site resign {vmid}' at the site whose copy is to stop"
             yield Problem("conflict", True, f"both this site and {site} own it: {advice}")
-        elif not self.is_cleared and not self.is_in_contact:
+        elif not (self.is_cleared or self.is_in_contact) and self.link.wait != 0:
             override = f"'pvesr site takeover {vmid} --force' starts it"
-            yield Problem("waiting", True, f"it does not start until {site} responds; {override}")
+            limit = f", for at most {age_text(self.link.wait)}" if self.link.wait > 0 else ""
+            yield Problem("waiting", True, f"it does not start until {site} responds{limit}; {override}")
         if not self.link.is_sending:
             if self.site is not None and self.link.ownership.claim and not self.link.ownership.is_disclosed:
                 advice = f"ha-manager protect {vmid} --site {self.site.name}"
@@ -215,6 +229,8 @@ def _of_takeover(standby: Mapping[str, Any], dropped: Any, rehearsal_error: str)
         yield Problem("incomplete", True, f"the standby would not start: {'; '.join(blockers)}")
     if rehearsal_error:
         yield Problem("incomplete", True, f"the last rehearsal has failed: {rehearsal_error}")
+    if gap := recorded_gap(dropped):
+        yield Problem("unfiltered", True, f"the standby lacks {gap}: {FIREWALL_ADVICE}")
     if nics := [each for each in dropped if each.startswith("net")]:
         advice = "'pvesr site set NAME --target-bridge BRIDGE' at the standby's site connects them"
         yield Problem("incomplete", False, f"the standby's NICs {', '.join(nics)} are disconnected: {advice}")

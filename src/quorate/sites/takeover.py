@@ -24,9 +24,10 @@ from quorate.guests.start.remote import check_on
 from quorate.node.host import Host
 from quorate.schema.plans import Choice, Effect, Kind, Plan, note, sentence
 from quorate.sites.errors import SiteError
+from quorate.sites.filtering import find_gap, recorded_gap
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.live.offer import standby_blockers
-from quorate.sites.overview import GuestState, Overview, time_text
+from quorate.sites.overview import FIREWALL_ADVICE, GONE, GuestState, Overview, time_text
 from quorate.sites.standby.point_data import find_point
 from quorate.sites.start_order import start_groups, startup_of
 
@@ -122,15 +123,18 @@ def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> Gue
             raise SiteError("a recovery point loses the later writes, so it needs '--force'")
         find_point(host, vmid, link, request.point)
     elif not request.force:
+        if guest.site is None or guest.peer.get("role") == GONE:
+            raise SiteError(f"guest {vmid} is gone from the other site, or that was removed: run {forced}")
         if not guest.is_in_contact and role is not Role.DEPOSED:  # that site is known to have newer data
             raise SiteError(f"{guest.site_label} does not respond: if it is lost, run {forced}")
         if role is Role.DEPOSED or not guest.peer.get("is_sending"):
             protect = f"ha-manager protect {guest.peer.get('vmid', 'ID')} --site NAME"
-            raise SiteError(
-                f"{guest.site_label} has not sent guest {vmid} back: run '{protect}' there, and wait"
-            )
+            state = f"has not sent guest {vmid} back" if link.is_home else f"does not send guest {vmid}"
+            raise SiteError(f"{guest.site_label} {state}: run '{protect}' there, and wait")
         if role is not Role.STANDBY and role is not Role.ARRIVING:
             raise SiteError(f"guest {vmid} is still moving to {guest.site_label}")
+        if recorded_gap(link.dropped) and (gap := find_gap(host, link.described.get("firewall", ""))):
+            raise SiteError(f"guest {vmid} would lack {gap[0]}: {FIREWALL_ADVICE}")
         if request.online and guest.standby.get("was_running", True):
             _check_live(host, guest, request)
     return guest

@@ -42,6 +42,12 @@ RELEASED = replace(STANDBY.link, ownership=Ownership(role=Role.RELEASED))
         (OWNER, {"sent": {"error": "full"}}, "failing"),
         (OWNER, {"is_in_contact": False}, "silent!"),
         (OWNER, {"is_in_contact": False, "is_cleared": False}, "waiting! silent!"),
+        (
+            OWNER,
+            {"is_in_contact": False, "is_cleared": False, "link": replace(OWNER.link, wait=0)},
+            "silent!",
+        ),
+        (OWNER, {"peer": {"dropped": ["its firewall (line 3: no such group)"]}}, "unfiltered!"),
         (OWNER, {"is_reported": False, "copy_time": None}, "silent!"),
         (OWNER, {"peer": {"is_conflict": True}}, "conflict!"),
         (OWNER, {"peer": {"role": GONE}}, "late!"),

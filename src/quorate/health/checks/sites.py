@@ -61,6 +61,7 @@ def _kind_of(problem: Problem) -> Kind | None:
         "moving": (Kind.SITE_MOVE_STUCK, None),
         "unprotected": (Kind.SITE_NOT_SENT, Kind.SITE_NOT_SENT),
         "incomplete": (Kind.SITE_STANDBY_UNUSABLE, Kind.SITE_NICS_DISCONNECTED),
+        "unfiltered": (Kind.SITE_FIREWALL_MISSING, Kind.SITE_FIREWALL_MISSING),
         "repaired": (Kind.SITE_STANDBY_REPAIRED, Kind.SITE_STANDBY_REPAIRED),
     }[problem.code]
     return if_error if problem.is_error else otherwise

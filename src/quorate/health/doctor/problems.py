@@ -141,6 +141,7 @@ class Kind(Enum):
     SITE_SILENT = (_ERROR, "another site does not respond")
     SITE_NODE_SILENT = (_ERROR, "the node of a guest or of its standby does not replicate")
     SITE_STANDBY_LATE = (_ERROR, "a standby is further behind than its limit")
+    SITE_FIREWALL_MISSING = (_ERROR, "a guest's firewall would not work at its standby's site")
     SITE_STANDBY_UNUSABLE = (_ERROR, "a standby is damaged, or would not start")
     SITE_COPY_PENDING = (_WARNING, "a standby has no complete copy yet")
     SITE_RUN_FAILED = (_WARNING, "sending a guest to its site has failed")

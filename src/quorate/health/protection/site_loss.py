@@ -32,6 +32,8 @@ def site_answers(host: Host, vmids: Iterable[int]) -> dict[int, Answer]:
 
 def site_answer(guest: GuestState) -> Answer:
     """Pure."""
+    from quorate.sites.overview import GONE
+
     if guest.link.ownership.role is not Role.OWNER:
         return STANDBY
     if not guest.link.is_sending:
@@ -45,7 +47,7 @@ def site_answer(guest: GuestState) -> Answer:
         return int(peer["time"] - peer[key]) if peer.get(key, -1) >= 0 else None
 
     oldest, rehearsed, dropped = moment("oldest_point"), moment("rehearsed"), peer.get("dropped", [])
-    if guest.loss is None:
+    if guest.loss is None or guest.peer.get("role") == GONE:
         parts = [f"{guest.site_label} has no known copy"]
     else:
         parts = [

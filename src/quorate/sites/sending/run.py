@@ -35,6 +35,7 @@ from quorate.sites import messages
 from quorate.sites.connection import RUN_SILENCE, Connection, interruptible
 from quorate.sites.description import Description, Disk, describe
 from quorate.sites.errors import RunInterruptedError
+from quorate.sites.filtering import is_filtered
 from quorate.sites.kinds.interface import Reading
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.link.sockets import open_stream
@@ -124,7 +125,12 @@ def describe_guest(guest: Guest, file: GuestFile, link: Link, selected: Mapping[
     firewall = ""
     with suppress(FileNotFoundError):
         firewall = decode(guest.config.host.cfs.read(f"firewall/{guest.vmid}.fw"))
-    return replace(describe(guest.kind, file, disks), firewall=firewall, is_running=not guest.is_stopped())
+    return replace(
+        describe(guest.kind, file, disks),
+        firewall=firewall,
+        is_filtered=is_filtered(guest.config.host, firewall),
+        is_running=not guest.is_stopped(),
+    )
 
 
 class _Run:

@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn
 from quorate.base.dataclass import dataclass
 from quorate.base.failures import Failures
 from quorate.cfs.sites.status import NodeStatus, read_statuses
+from quorate.config.fw.model import CLUSTER_FILE
 from quorate.config.guest import path_of
 from quorate.config.sites.records import JOB, Link, Site
 from quorate.guests.core.replicas.errors import BusyError
@@ -176,6 +177,7 @@ class _Scheduler:
         host, rules = self._host, b""
         with suppress(FileNotFoundError):
             rules = host.cfs.read(f"firewall/{vmid}.fw")
+            rules += host.cfs.read(CLUSTER_FILE)  # which decides whether they are in effect
         config = host.cfs.read(path_of(host.node, sender.kind, vmid))
         return hash((config, rules, TYPES[sender.kind](host, vmid).is_stopped()))
 

@@ -104,7 +104,7 @@ def _check_standby(board: Board, config: ConfigStore, survey: Survey, link: Link
         return
     site, values = records.site_of(host.cfs, link), config.read().current.values
     is_mapped = site is not None and site.target_bridge and any(key.startswith("net") for key in values)
-    if values.get("lock") != STANDBY_LOCK or is_mapped:
+    if values.get("lock") != STANDBY_LOCK or is_mapped or copy.description.is_filtered:
         copies.adopt(config, link, copy)
     try:
         store = survey.store(config.vmid)

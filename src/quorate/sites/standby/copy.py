@@ -6,7 +6,7 @@ commit, and `recover` completes the config after a crash in between. Hold `exclu
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
@@ -16,12 +16,13 @@ from quorate.base.records import Record
 from quorate.cfs.sites import store as records
 from quorate.config.guest import GuestFile
 from quorate.config.lines import encode
-from quorate.config.sites.ownership import received
+from quorate.config.sites.ownership import Role, received
 from quorate.config.sites.records import STANDBY_LOCK, Link
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.migration.disks import DEFAULT, parse_map
 from quorate.sites.description import Description
 from quorate.sites.errors import SiteError
+from quorate.sites.filtering import find_gap
 from quorate.sites.standby.config import apply_disks, apply_options, disconnected_nics
 from quorate.storage.replicas.paths import durable_directory
 from quorate.storage.replicas.record import Entry
@@ -86,6 +87,11 @@ def adopt(config: ConfigStore, link: Link, copy: Copy) -> Link:
         host.cfs.make_directory("firewall")
         host.cfs.write(path, encode(description.firewall)) if description.firewall else host.cfs.remove(path)
     keys = {n: [disk.key, copy.volumes[n], disk.size] for n, disk in description.disks.items()}
+    dropped = [
+        *(find_gap(host, description.firewall) if description.is_filtered else ()),
+        *description.dropped,
+        *disconnected_nics(file.current.values, description.options),
+    ]
 
     def updated(old: Link) -> Link:
         return replace(
@@ -96,13 +102,21 @@ def adopt(config: ConfigStore, link: Link, copy: Copy) -> Link:
             is_torn=old.is_torn and old.ownership.may_run,
             disks={**old.disks, **keys},
             described={"options": dict(description.options), "firewall": description.firewall},
-            dropped=[*description.dropped, *disconnected_nics(file.current.values, description.options)],
+            dropped=dropped,
         )
 
     if updated(link) != link:
         link = records.change_link(host.cfs, config.vmid, link.id, updated)
     write_copy(config, link, copy)
     return link
+
+
+def note_delivered(store: Store, link: Link, copy: Copy, volids: Iterable[str]) -> None:
+    """After a planned move the other site has all writes, so a run need not keep them as lost ones."""
+    if copy.is_own and link.ownership.role in (Role.STANDBY, Role.ARRIVING):
+        with store.locked() as record:
+            sent = (volid for volid in volids if store.equals(volid, copy.state))
+            store.update({volid: replace(record.volumes[volid], written=False) for volid in sent})
 
 
 def render(config: ConfigStore, file: GuestFile, link: Link, copy: Copy) -> None:

@@ -103,6 +103,8 @@ class IncomingRun:
             self._announce(current)
             points.take_if_due(guest, self._site, self._link.id, current)
         offered = {volid for number, volid in self._link.volumes().items() if number in description.disks}
+        if current is not None and not self._is_live:
+            copies.note_delivered(self._store, self._link, current, offered)
         if len(offered) < len(self._link.disks):
             needed = offered | points.needed_volumes(guest, self._link.id)
             self._link = free_unneeded(host, config, self._store, self._link, needed)

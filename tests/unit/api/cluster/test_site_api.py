@@ -6,13 +6,16 @@ from unittest.mock import MagicMock
 import pytest
 
 from quorate.api.operations.sites import guests, standbys
+from quorate.backup import run as backups
 from quorate.cfs.client import Cfs
 from quorate.cfs.guest_records.events import rename_node
 from quorate.cfs.sites import store
 from quorate.cfs.state import ClusterState, State
+from quorate.cli.commands.pvesr.sites import site_commands
 from quorate.config.guest import GuestFile, path_of
 from quorate.confighistory.edits import Edit
 from quorate.confighistory.guest_configs import apply_to_guest
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.local import local_guests
 from quorate.guests.core.startup import to_start
 from quorate.guests.core.volumes.rescanning import unreferenced_volumes
@@ -27,9 +30,10 @@ from quorate.recovery.node import workflow
 from quorate.recovery.node.planner import Request
 from quorate.schema import ApiError
 from quorate.sites import pairing
-from quorate.sites.description import Description
+from quorate.sites.description import Description, Disk
+from quorate.sites.filtering import is_filtered
 from quorate.sites.invitation import Invitation, parse_invitation
-from quorate.sites.standby.copy import Copy
+from quorate.sites.standby.copy import Copy, adopt
 from quorate.sites.standby.point_records import Point, Points, read_points, write_points
 from tests.support.guests.vm_api import api as api, refusal
 from tests.support.site_records import LINK, RECEIVED, SENT, SITE, pair, publish
@@ -194,3 +198,84 @@ def test_recovery_points_follow_their_nodes_new_name(host):
     write_points(host.cfs, LINK, Points(100, "guest", points))
     rename_node(host.cfs, "n1", "n9")
     assert [point.node for point in read_points(host.cfs, LINK).points] == ["n9", "n2"]
+
+
+def test_command_resets_a_setting(host):
+    store.write_site(host.cfs, SITE.name, replace(SITE, keep="keep-daily=3", target_bridge="lan"))
+    (command,) = (each for each in site_commands(host.settings) if each.name == "site set")
+    assert command.run({"name": SITE.name, "delete": ["keep", "target-bridge"]}) == 0
+    assert store.read_sites(host.cfs)[SITE.name] == SITE
+
+
+def test_backup_job_skips_a_standby_that_it_names(api, host):
+    pair(host, RECEIVED)
+    host.cfs.write("nodes/n1/qemu-server/101.conf", b"")
+    host.cfs.write("user.cfg", b"pool:team::100,101::\n")
+    for given in ({"vmid": ["100", "101"], "job-id": "daily"}, {"pool": "team"}):
+        assert backups.select_guests(host, given) == ([101], [])
+    assert backups.select_guests(host, {"vmid": ["100"]}) == ([100], [])  # by hand it fails, with the reason
+
+
+@pytest.mark.parametrize("change", [{"state": "started"}, {"state": "stopped"}, {"delete": "state"}])
+def test_suspended_ha_resource_of_a_standby_stays_suspended(api, host, change):
+    pair(host, RECEIVED)
+    host.cfs.make_directory("ha")
+    host.cfs.write("ha/resources.cfg", b"vm: 100\n\tstate ignored\n")
+    assert "is a standby" in refusal(api, "PUT", "/cluster/ha/resources/vm:100", **change)
+    api("PUT", "/cluster/ha/resources/vm:100", state="ignored", comment="away")
+
+
+def test_guest_with_a_standby_does_not_become_a_template(client, host):
+    pair(host, SENT)
+    assert "has a standby" in " ".join(plan(client, "POST /nodes/n1/qemu/100/template").lines())
+
+
+@pytest.mark.parametrize(
+    ("peer", "reason"), [({"role": "gone"}, "is gone from the other site"), ({}, "does not send guest 100")]
+)
+def test_planned_move_without_a_sender_says_what_helps(api, host, monkeypatch, peer, reason):
+    pair(host, RECEIVED)
+    publish(monkeypatch, peer={"is_sending": False, **peer})
+    assert reason in refusal(api, "POST", "/cluster/sites/takeover", vmids="100")
+
+
+def test_destroyed_standby_cannot_take_over(api, host, monkeypatch):
+    pair(host, SENT)
+    publish(monkeypatch, peer={"role": "gone"})
+    assert "has no known copy" in str(api("GET", "/cluster/protection"))
+
+
+ENABLED = "[OPTIONS]\nenable: 1\n"
+RULES = f"{ENABLED}[RULES]\nGROUP mail\n"
+
+
+@pytest.mark.parametrize(
+    ("cluster", "rules", "expected"),
+    [(ENABLED, RULES, True), ("", RULES, False), (ENABLED, "[RULES]", False)],
+)
+def test_guest_is_filtered_only_if_both_firewalls_are_enabled(host, cluster, rules, expected):
+    host.cfs.make_directory("firewall")
+    host.cfs.write("firewall/cluster.fw", cluster.encode())
+    assert is_filtered(host, rules) == expected
+
+
+@pytest.mark.parametrize(("cluster", "cause"), [("", "firewall is disabled"), (ENABLED, "mail")])
+def test_standby_whose_firewall_would_not_work_is_reported_and_not_moved(api, host, cluster, cause):
+    pair(host, RECEIVED)
+    host.cfs.make_directory("firewall")
+    host.cfs.write("firewall/cluster.fw", cluster.encode())
+
+    def receive(*, is_filtered):
+        disks = {"0": Disk("scsi0", 1 << 20, "disks", "")}
+        guest = Description(
+            kind="qemu", vmid=100, options={}, disks=disks, firewall=RULES, is_filtered=is_filtered
+        )
+        copy = Copy(state="s", time=1, description=guest, volumes={"0": "disks:100/vm-100-disk-0.raw"})
+        adopt(ConfigStore(host, 100, "qemu"), store.read_link(host.cfs, 100), copy)
+        return api("GET", "/cluster/sites/guests")[0]["state"]
+
+    assert [receive(is_filtered=False), receive(is_filtered=True)] == ["ok", "error"]
+    assert cause in refusal(api, "POST", "/cluster/sites/takeover", vmids="100")
+    host.cfs.write("firewall/cluster.fw", f"{ENABLED}[group mail]\nIN DROP\n".encode())
+    assert "firewall" not in refusal(api, "POST", "/cluster/sites/takeover", vmids="100")
+    assert receive(is_filtered=True) == "ok"

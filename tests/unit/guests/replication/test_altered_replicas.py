@@ -10,11 +10,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from quorate.config.sites.ownership import Ownership, Role
+from quorate.config.sites.records import Link
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.guests.core.start_probe import Probe, Survey
 from quorate.guests.replication.bitmaps.receiver import Receiver
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.health.checks.replication import check_replicas
+from quorate.sites.standby.copy import Copy, note_delivered
 from quorate.storage.names import StorageError
 from quorate.storage.replicas import files
 from quorate.storage.replicas.guard import ReplicaGuard
@@ -156,3 +159,36 @@ def full_disk(real, path, mode):
     if mode == "wb":
         raise OSError(errno.ENOSPC, "No space left on device")
     return real(path, mode)
+
+
+def test_snapshot_that_fails_on_a_full_storage_causes_no_report(cluster):
+    target = Target(cluster, "qcow2")
+
+    def fail():
+        with Storages(target.host).replica_guard.preserving(target.volid):
+            os.utime(target.image, (0, time.time() + 1))
+            raise StorageError("full")
+
+    with pytest.raises(StorageError, match="full"):
+        fail()
+    assert check_replicas(target.host) == []
+
+
+@pytest.mark.parametrize(
+    ("role", "is_own", "is_altered", "is_kept"),
+    [
+        (Role.STANDBY, True, False, False),
+        (Role.STANDBY, True, True, True),
+        (Role.STANDBY, False, False, True),
+        (Role.DEPOSED, True, False, True),
+    ],
+)
+def test_writes_that_a_planned_move_has_delivered_are_not_lost(cluster, role, is_own, is_altered, is_kept):
+    target = Target(cluster, "raw")
+    target.record(written=True)
+    if is_altered:
+        target.overwrite()
+    copy = Copy(state="100-0.a", time=1, description=Mock(), volumes={"0": target.volid}, is_own=is_own)
+    note_delivered(target.store, Link(ownership=Ownership(role=role)), copy, [target.volid])
+    with target.store.locked() as record:
+        assert record.volumes[target.volid].written == is_kept

@@ -89,6 +89,7 @@ MEANINGS: Final = {
     "SITE_COPY_PENDING": "Until the first copy has ended, the guest would be lost with its site.",
     "SITE_RUN_FAILED": "The standby is still within its limit, and the run is repeated.",
     "SITE_NOT_SENT": "The standby only has the state at which the sending ended.",
+    "SITE_FIREWALL_MISSING": "After a takeover the guest would be unfiltered, or unreachable.",
     "SITE_NICS_DISCONNECTED": "After a takeover the guest would run, but nothing could reach it.",
     "SITE_STANDBY_REPAIRED": (
         "It was repaired, but a storage at one of the sites may corrupt data. The finding ends after a week."
