@@ -22,9 +22,6 @@ REPAIR_SECONDS: Final = 7 * 86_400
 """For which a difference that a comparison has found stays reported."""
 GONE: Final = "gone"
 """In place of the role of a guest that the other site does not have."""
-FIREWALL_ADVICE: Final = (
-    "at the standby's site, enable the firewall, and create the aliases, IP sets and security groups it uses"
-)
 
 
 class Problem(NamedTuple):
@@ -230,7 +227,7 @@ def _of_takeover(standby: Mapping[str, Any], dropped: Any, rehearsal_error: str)
     if rehearsal_error:
         yield Problem("incomplete", True, f"the last rehearsal has failed: {rehearsal_error}")
     if gap := recorded_gap(dropped):
-        yield Problem("unfiltered", True, f"the standby lacks {gap}: {FIREWALL_ADVICE}")
+        yield Problem("unfiltered", True, f"the standby lacks {gap}")
     if nics := [each for each in dropped if each.startswith("net")]:
         advice = "'pvesr site set NAME --target-bridge BRIDGE' at the standby's site connects them"
         yield Problem("incomplete", False, f"the standby's NICs {', '.join(nics)} are disconnected: {advice}")

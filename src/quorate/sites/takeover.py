@@ -27,7 +27,7 @@ from quorate.sites.errors import SiteError
 from quorate.sites.filtering import find_gap, recorded_gap
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.live.offer import standby_blockers
-from quorate.sites.overview import FIREWALL_ADVICE, GONE, GuestState, Overview, time_text
+from quorate.sites.overview import GONE, GuestState, Overview, time_text
 from quorate.sites.standby.point_data import find_point
 from quorate.sites.start_order import start_groups, startup_of
 
@@ -134,7 +134,7 @@ def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> Gue
         if role is not Role.STANDBY and role is not Role.ARRIVING:
             raise SiteError(f"guest {vmid} is still moving to {guest.site_label}")
         if recorded_gap(link.dropped) and (gap := find_gap(host, link.described.get("firewall", ""))):
-            raise SiteError(f"guest {vmid} would lack {gap[0]}: {FIREWALL_ADVICE}")
+            raise SiteError(f"guest {vmid} would lack {gap[0]}")
         if request.online and guest.standby.get("was_running", True):
             _check_live(host, guest, request)
     return guest

@@ -35,10 +35,10 @@ from quorate.sites import messages
 from quorate.sites.connection import RUN_SILENCE, Connection, interruptible
 from quorate.sites.description import Description, Disk, describe
 from quorate.sites.errors import RunInterruptedError
-from quorate.sites.filtering import is_filtered
 from quorate.sites.kinds.interface import Reading
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.link.sockets import open_stream
+from quorate.sites.remote.filtering import enforced_rules
 from quorate.sites.sending import verification
 from quorate.sites.sending.blocks import BlockTarget
 from quorate.sites.sending.selection import number_disks, select_disks
@@ -128,7 +128,7 @@ def describe_guest(guest: Guest, file: GuestFile, link: Link, selected: Mapping[
     return replace(
         describe(guest.kind, file, disks),
         firewall=firewall,
-        is_filtered=is_filtered(guest.config.host, firewall),
+        is_filtered=bool(firewall and enforced_rules(guest.config.host, guest.vmid, values)),
         is_running=not guest.is_stopped(),
     )
 

@@ -20,6 +20,7 @@ from quorate.guests.core.local import local_guests
 from quorate.guests.core.startup import to_start
 from quorate.guests.core.volumes.rescanning import unreferenced_volumes
 from quorate.guests.workflows.cluster_actions import Action, select_guests
+from quorate.guests.workflows.registry import load_guest
 from quorate.health.checks.starts import start_troubles
 from quorate.health.monitor.verdict import read_verdict
 from quorate.health.protection.assessment import assess
@@ -31,8 +32,8 @@ from quorate.recovery.node.planner import Request
 from quorate.schema import ApiError
 from quorate.sites import pairing
 from quorate.sites.description import Description, Disk
-from quorate.sites.filtering import is_filtered
 from quorate.sites.invitation import Invitation, parse_invitation
+from quorate.sites.sending.run import describe_guest
 from quorate.sites.standby.copy import Copy, adopt
 from quorate.sites.standby.point_records import Point, Points, read_points, write_points
 from tests.support.guests.vm_api import api as api, refusal
@@ -256,10 +257,13 @@ RULES = f"{ENABLED}[RULES]\nGROUP mail\n"
 def test_guest_is_filtered_only_if_both_firewalls_are_enabled(host, cluster, rules, expected):
     host.cfs.make_directory("firewall")
     host.cfs.write("firewall/cluster.fw", cluster.encode())
-    assert is_filtered(host, rules) == expected
+    host.cfs.write("firewall/100.fw", rules.encode())
+    pair(host, SENT, "net0: virtio=BC:24:11:00:00:01,bridge=lan,firewall=1\n")
+    guest = load_guest(host, 100)
+    assert describe_guest(guest, guest.config.read(), SENT, {}).is_filtered == expected
 
 
-@pytest.mark.parametrize(("cluster", "cause"), [("", "firewall is disabled"), (ENABLED, "mail")])
+@pytest.mark.parametrize(("cluster", "cause"), [("", "firewall is off"), (ENABLED, "mail")])
 def test_standby_whose_firewall_would_not_work_is_reported_and_not_moved(api, host, cluster, cause):
     pair(host, RECEIVED)
     host.cfs.make_directory("firewall")
