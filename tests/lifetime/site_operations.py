@@ -72,7 +72,14 @@ _AT_BOTH = {
         is_task=True,
         is_at_standby=True,
     ),
-    "takeover": Operation(5, _with_standby, _take_over, may="stop", is_task=True, is_at_standby=True),
+    "takeover": Operation(
+        5,
+        lambda world, seen: [(), *[("online",)] * seen.is_vm] * has_usable_standby(world, seen),
+        lambda seen, *flags: _take_over(seen, " ".join(f"--{flag}" for flag in flags)),
+        may="stop",
+        is_task=True,
+        is_at_standby=True,
+    ),
     "force": Operation(
         1, _with_standby, lambda seen: _take_over(seen, "--force"), is_task=True, is_at_standby=True
     ),

@@ -243,6 +243,12 @@ write 100 scsi0
 takeover 100
 write 100 scsi1
 takeover 100
+catch-up 100
+takeover 100 online
+write 100 scsi0
+catch-up 100
+takeover 100 online
+write 100 scsi1
 rollback 100 s1
 write 100 scsi0
 catch-up 100
