@@ -81,6 +81,14 @@ class QmpClient(QMPClient):
     QEMU sends a late response to whichever client is connected by then; the library drops unknown IDs.
     """
 
+    async def connect(self, address: Any, ssl: Any = None) -> None:
+        """Also raises EOFError. The library asserts that a connection outlives its greeting."""
+        try:
+            await super().connect(address, ssl)
+        except AssertionError as err:
+            await self.disconnect()  # usually raises what has ended the connection
+            raise EOFError("QEMU has closed the connection") from err
+
     def _get_exec_id(self) -> str:
         return secrets.token_urlsafe(6)  # short, because QEMU polls for each byte
 
