@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from lab.laboratory import Lab
 from lab.node import Node
@@ -25,11 +25,13 @@ def corosync_conf(
     cluster: str = "lab",
     token: int = TEST_TOKEN,
     rests_after: int = RESTS_AFTER,
+    votes: Mapping[str, int] | None = None,
 ) -> str:
     """A configuration as the cluster manager would write it, but with a short token that rests soon."""
     lines = ["logging {", "  debug: off", "  to_syslog: yes", "}", "", "nodelist {"]
     for node in nodes:
-        lines += ["  node {", f"    name: {node}", f"    nodeid: {node_number(node)}", "    quorum_votes: 1"]
+        lines += ["  node {", f"    name: {node}", f"    nodeid: {node_number(node)}"]
+        lines.append(f"    quorum_votes: {(votes or {}).get(node, 1)}")
         lines += [f"    ring{link}_addr: {address(node, link)}" for link in range(links)]
         lines.append("  }")
     lines += ["}", "", "quorum {", "  provider: corosync_votequorum", "}", "", "totem {"]
@@ -42,13 +44,19 @@ def corosync_conf(
     return "\n".join(lines)
 
 
-def form_by_hand(lab: Lab, nodes: Sequence[Node] | None = None, *, token: int = TEST_TOKEN) -> None:
+def form_by_hand(
+    lab: Lab,
+    nodes: Sequence[Node] | None = None,
+    *,
+    token: int = TEST_TOKEN,
+    votes: Mapping[str, int] | None = None,
+) -> None:
     """Give these nodes (None: all) one configuration and key, and restart corosync and pve-cluster.
 
-    Returns when corosync is quorate on each of them with all members.
+    Returns when corosync is quorate on each of them with all members. ``votes``: by name, where not 1.
     """
     members = list(nodes or lab.nodes)
-    conf = corosync_conf([node.name for node in members], lab.record.links, token=token)
+    conf = corosync_conf([node.name for node in members], lab.record.links, token=token, votes=votes)
     key = secrets.token_hex(128)
     for node in members:
         # the key is 128 bytes or more of anything; it never stands in an argument list
