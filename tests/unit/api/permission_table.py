@@ -213,6 +213,19 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /cluster/ha/unprotect": {"vmids": "100"},
     "POST /cluster/sites/protect": {"vmids": "100", "site": "berlin"},
     "POST /cluster/sites/unprotect": {"vmids": "100"},
+    "POST /cluster/sites/incoming": {
+        "link": "a" * 32,
+        "key-digest": "a" * 64,
+        **dict.fromkeys(("guest", "target-storage", "target-bridge", "shared"), "none"),
+    },
+    "DELETE /cluster/sites/incoming/{vmid}": {"link": "a" * 32},
+    **{
+        f"POST /nodes/{{node}}/{kind}/{{vmid}}/remote_migrate": {
+            "target-endpoint": "host=192.0.2.1,apitoken=none",
+            **dict.fromkeys(("target-storage", "target-bridge"), "1"),
+        }
+        for kind in ("qemu", "lxc")
+    },
     "POST /nodes/{node}/sites/rehearse": {"vmids": "100"},
     "POST /cluster/replication": {"id": "100-0", "target": "n2", "type": "local"},
     **{f"{method} /cluster/replication/{{id}}": {"id": "100-0"} for method in ("GET", "PUT", "DELETE")},
@@ -356,6 +369,16 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /cluster/sites/unprotect": needs("/", "Sys.Modify"),  # the handler: guests
     "POST /cluster/sites/takeover": LOGGED_IN,  # the handler: guests
     "POST /cluster/sites/resign": needs("/vms/{vmid}", "VM.Allocate & VM.PowerMgmt"),
+    **dict.fromkeys(
+        (
+            "POST /cluster/sites/incoming",  # the handler: storages and bridges
+            "PUT /cluster/sites/incoming/{vmid}",
+            "DELETE /cluster/sites/incoming/{vmid}",
+        ),
+        needs("", "/:Sys.Incoming & /vms/100:VM.Allocate"),
+    ),
+    "POST /nodes/{node}/lxc/{vmid}/remote_migrate": needs("/vms/100", "VM.Migrate"),
+    "POST /nodes/{node}/qemu/{vmid}/remote_migrate": needs("/vms/100", "VM.Migrate"),
     "POST /nodes/{node}/sites/rehearse": LOGGED_IN,  # the handler: guests
     "POST /nodes/{node}/sites/drop-points": needs("/vms/{vmid}", "VM.Allocate"),
     "GET /cluster/backup-info/guests": LOGGED_IN,  # the handler: guests

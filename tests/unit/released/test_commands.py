@@ -46,6 +46,8 @@ INDEXES = {
     "virtiofs": 10,
 }
 """How many options each ``--name[n]`` in the help stands for."""
+ALWAYS_FAILED = {"pct remote-migrate"}
+"""The releases refused these, so no script depends on leaving an option out."""
 
 
 def read_help(directory):
@@ -107,7 +109,7 @@ def test_a_command_takes_its_options(program, name, usage, options):
     given = collect(words, command.parameters, command.positionals)
     assert set(options) <= given.keys()
     needed = {each for each, parameter in command.parameters.items() if not parameter.optional}
-    assert needed <= {*positionals, *re.findall(r"--([\w-]+)", usage)}
+    assert f"{program} {name}" in ALWAYS_FAILED or needed <= {*positionals, *re.findall(r"--([\w-]+)", usage)}
 
 
 @pytest.mark.parametrize(("commit", "program"), WITH_TREE)
