@@ -98,6 +98,19 @@ SELDOM_VALID: Final = {
     "POST /cluster/sites/resign": {"vmid": "100"},
     "POST /cluster/sites/invite": {"name": "berlin"},
     "POST /cluster/sites/join": {"name": "berlin", "token": "none"},
+    "POST /cluster/sites/incoming": {
+        "vmid": "100",
+        "link": "a" * 32,
+        "key-digest": "a" * 64,
+        **dict.fromkeys(("guest", "target-storage", "target-bridge", "shared"), "none"),
+    },
+    **{
+        f"POST /nodes/{{node}}/{kind}/{{vmid}}/remote_migrate": {
+            "target-endpoint": "host=127.0.0.1,apitoken=none",
+            **dict.fromkeys(("target-storage", "target-bridge"), "1"),
+        }
+        for kind in ("qemu", "lxc")
+    },
     "POST /nodes/{node}/sites/rehearse": {"vmids": "100"},
     "POST /nodes/{node}/sites/drop-points": {"vmid": "100"},
     "POST /nodes/{node}/qemu/{vmid}/move_disk": {"disk": "scsi0", "storage": "local"},
