@@ -23,7 +23,7 @@ from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.outgoing import OutgoingMigration, SourceNode
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.migration.vm import source, target
+from quorate.guests.migration.vm import source, target, waiting
 from quorate.guests.qemu.hotplug.engine import StepError
 from quorate.guests.qemu.hotplug.process import Process
 from quorate.guests.qemu.run import control as vms
@@ -279,7 +279,8 @@ def test_target_holds_the_guest_until_it_is_announced(host, group, monkeypatch):
     put(host, "n1", "lock: migrate\n")
     Arriving(vmid=100, source="n2", running=True, stage=Stage.HELD).save(host.settings)
     monkeypatch.setattr(target, "KeptMonitor", Monitor)
-    monkeypatch.setattr(target, "running_pid", lambda *_: 1)
+    for module in (target, waiting):
+        monkeypatch.setattr(module, "running_pid", lambda *_: 1)
     monkeypatch.setattr(target, "close_targets", lambda _: None)
     for step in ("unlock", "forget"):
         monkeypatch.setattr(target.Destination, step, lambda _: None)

@@ -14,7 +14,7 @@ from quorate.firewall import files
 from quorate.schema import ApiError
 from quorate.sites.description import Description, Disk
 from quorate.sites.remote import ending, filtering
-from tests.support.guests.vm_api import api as api
+from tests.support.guests.vm_api import api as api, refusal
 from tests.unit.api.cluster.replacing_client import client as client
 
 ID, USER = "c" * 32, "mover@pve"
@@ -111,6 +111,27 @@ def test_only_the_migrations_user_discards_its_copy(client, host):
     assert 200 in host.cfs.guests_fresh()
     client.run(f"{USER} {END}")
     assert (store.read_sites(host.cfs), 200 in host.cfs.guests_fresh()) == ({}, False)
+
+
+def test_guest_is_taken_only_during_its_migration(api, host, monkeypatch):
+    monkeypatch.setattr("quorate.api.operations.sites.incoming.start_worker", lambda kind, *_: kind)
+    maps = {"target-storage": "far:disks", "target-bridge": "lan:dmz", "shared": "", "key-digest": "d" * 64}
+    api("POST", "/cluster/sites/incoming", vmid="200", link=ID, guest=json.dumps(VM.to_json()), **maps)
+    assert api("PUT", "/cluster/sites/incoming/200") == "sitetakeover"
+    api("DELETE", "/cluster/sites/incoming/200", link=ID)
+    assert 200 in host.cfs.guests_fresh()
+    assert "no migration of yours" in refusal(api, "PUT", "/cluster/sites/incoming/200")
+
+
+def test_deleting_the_source_needs_the_right_to_destroy_it(api, client, host):
+    client.run("POST /access/roles roleid=Move&privs=VM.Migrate")
+    client.run(f"PUT /access/acl path=/vms/100&users={USER}&roles=Move")
+    target = {"target-endpoint": "host=127.0.0.1,apitoken=none", "target-storage": "1", "target-bridge": "1"}
+    for kind in ("qemu", "lxc"):
+        with pytest.raises(ApiError, match=r"/vms/100, VM\.Allocate"):
+            client.run(f"{USER} POST /nodes/n1/{kind}/100/remote_migrate delete=1&{urlencode(target)}")
+        with pytest.raises(ApiError, match="does not exist"):
+            api("POST", f"/nodes/n1/{kind}/100/remote_migrate", **target)
 
 
 def test_guest_that_has_arrived_is_never_discarded(client, host):

@@ -205,6 +205,8 @@ def test_every_operation_parameter_is_classified():
     for operation in OPERATIONS:
         if "/firewall/" in operation.path:  # rules name addresses and ports
             continue
+        if operation.path.endswith("/remote_migrate"):  # the other cluster authorizes: test_incoming_api.py
+            continue
         if operation.path.endswith(("{storage}/relocate", "{storage}/accept")):  # as for defining a storage
             assert operation.permission == Check("/storage", ("Datastore.Allocate",))
             continue

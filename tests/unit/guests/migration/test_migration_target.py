@@ -14,7 +14,7 @@ from quorate.base.settings import Settings
 from quorate.config.guest import GuestFile
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import Answer, Place
-from quorate.guests.migration.vm import exports, target
+from quorate.guests.migration.vm import exports, target, waiting
 from quorate.guests.migration.vm.target import Destination
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.node.host import Host
@@ -36,7 +36,7 @@ def test_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, states: list[
         now[0] += 10
 
     clock = Clock(monotonic=lambda: now[0], sleep=sleep)
-    monkeypatch.setattr(target, "running_pid", lambda *_: 1)
+    monkeypatch.setattr(waiting, "running_pid", lambda *_: 1)
     monkeypatch.setattr(KeptMonitor, "open", lambda _: said)
     found = target.Destination(Host(settings=Settings(root=tmp_path), node="n2", clock=clock), 106)
     assert found.is_complete() is complete
