@@ -243,7 +243,7 @@ def test_vnc_shows_qxl_without_a_spice_server(host):
 def test_clipboard_refuses_live_migration_before_it_begins(host):
     start(host, vga="std,clipboard=vnc")
     with pytest.raises(MigrationError, match="remove 'clipboard=vnc'"):
-        task._state(host, VMID)
+        task.running_state(host, VMID)
 
 
 def test_shared_memory_is_removed_after_its_last_vm(host):
