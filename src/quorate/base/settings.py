@@ -27,6 +27,9 @@ CONSOLE_PORTS = range(5900, 6000)
 API_VERSION = "9.2.0"
 """The API version that clients compare against, which is independent of the package's version."""
 JOIN_API_VERSION = 1
+OWN_JOIN_VERSION = 1001
+"""What this node sends as ``apiversion`` when it joins: it knows VNets and sites. A member accepts any
+version that is not too low, and Proxmox VE's will not get this high."""
 
 
 @dataclass(frozen=True, slots=True)

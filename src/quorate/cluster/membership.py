@@ -23,6 +23,7 @@ from quorate.cfs.listings import Members
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_guard, ha_nodes
 from quorate.cluster.joining.node_entry import namesake_text
+from quorate.cluster.joining.older_joiner import refuse_if_too_old
 from quorate.cluster.keys import nodefiles, ssh
 from quorate.cluster.newer_conf import removed_text
 from quorate.cluster.quorum import require_quorum
@@ -79,6 +80,7 @@ def add(host: Host, new: NewNode) -> Admission:
         )
     require_quorum(host)
     with config_change_lock(host) as held:
+        refuse_if_too_old(host.cfs, new)
         conf = conffile.read(host)
         found = verify(conf, host.lookup)
         if findings.errors(found):

@@ -7,6 +7,8 @@ from typing import Final
 
 from quorate.cfs.client import Cfs
 from quorate.cfs.peers import nodes_without_sdn, proxmox_nodes
+from quorate.cfs.products import Product
+from quorate.cfs.sdn.store import SdnStore
 from quorate.config.sdn.model import SdnConfig
 
 OLDER: Final = "it runs an older version of quorate, which has no VNets"
@@ -26,11 +28,20 @@ def creation_blockers(cfs: Cfs) -> list[str]:
 
     They authorize a NIC on it as on a bridge of their own, and the guest could then migrate into the VNet.
     """
-    return [
-        f"node '{node}' runs an older version of quorate, which would let users connect guests to a new VNet"
-        " without its permissions: update it first"
+    risk = "would let users connect guests to a new VNet without its permissions"
+    blockers = [
+        f"node '{node}' runs an older version of quorate, which {risk}: update it first"
         for node in nodes_without_sdn(cfs)
     ]
+    if not SdnStore(cfs).running().vnets:  # otherwise all members were checked then, or at their join
+        members = cfs.members().nodes
+        blockers += [
+            f"node '{node}' is offline, and may run an older version of quorate, which {risk}: start or"
+            " remove it first"
+            for node, product in sorted(cfs.member_products().items())
+            if product is Product.UNKNOWN and node in members and not members[node].online
+        ]
+    return blockers
 
 
 def missing_vnets(

@@ -116,7 +116,7 @@ def test_what_is_sent(node: Node, cluster: Cluster) -> None:
         "votes": "0",
         "link0": "10.0.0.2,priority=15",
         "link1": "10.0.0.2",
-        "apiversion": "1",
+        "apiversion": "1001",
     }
     assert cluster.headers[3]["Cookie"] == "PVEAuthCookie=PVE%3Aroot%40pam%3A5%3A%3Asig%2B%2F%3D"
     assert cluster.headers[3]["CSRFPreventionToken"] == "5:csrf"
@@ -390,7 +390,7 @@ def test_an_entry_that_was_there_before_is_put_back(node: Node, cluster: Cluster
             "votes": "1",
             "link0": "10.0.0.7",
             "link1": "10.1.0.7",
-            "apiversion": "1",
+            "apiversion": "1001",
         },
     )
 

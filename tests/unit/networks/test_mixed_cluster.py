@@ -97,6 +97,22 @@ def test_no_vnet_is_created_while_a_node_would_authorize_it_as_its_own_bridge(ap
         api("PUT", "/cluster/sdn")
 
 
+def test_first_vnet_waits_for_an_offline_node_of_unknown_version(api, client):
+    members = json.loads(client.host.cfs.read(".members"))
+
+    def set_online(value):
+        members["nodelist"]["n2"]["online"] = value
+        client.run(f"WRITE /etc/pve/.members {json.dumps(members)}")
+
+    set_online(0)
+    with pytest.raises(REFUSED, match="'n2' is offline, and may run an older version"):
+        api("POST", "/cluster/networks", name="red", nodes="n1")
+    set_online(1)
+    api("POST", "/cluster/networks", name="red", nodes="n1")
+    set_online(0)
+    api("POST", "/cluster/networks", name="blue", nodes="n1")
+
+
 def test_survey_rejects_a_proxmox_node(client, n2_runs, monkeypatch):
     monkeypatch.setattr(survey, "ask_nodes", lambda *_: {})
     n2_runs(PROXMOX)

@@ -15,7 +15,7 @@ from typing import Any, Final
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
-from quorate.base.settings import JOIN_API_VERSION
+from quorate.base.settings import JOIN_API_VERSION, OWN_JOIN_VERSION
 from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.errors import CfsError
 from quorate.cluster.api_reload import reload_api
@@ -241,7 +241,7 @@ def _form(
         if say:
             host.out.line(f"No cluster network links passed explicitly, fallback to local node IP '{ip}'")
     if version >= 1:
-        form["apiversion"] = JOIN_API_VERSION
+        form["apiversion"] = OWN_JOIN_VERSION
     return form
 
 

@@ -11,6 +11,7 @@ from typing import Final
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.process.removal import discard_tree
+from quorate.base.settings import OWN_JOIN_VERSION
 from quorate.base.undo import UndoList
 from quorate.cluster.joining import joinlocal
 from quorate.cluster.joining.join import JoinRequest, check_version, finish, taken_back_on_failure
@@ -93,7 +94,7 @@ def _add_node(
         host.out.line(f"No cluster network links passed explicitly, fallback to local node IP '{ip}'")
         command += ["--link0" if version == 0 else "--new_node_ip", ip]
     if version >= 1:
-        command += ["--apiversion", "1"]
+        command += ["--apiversion", str(OWN_JOIN_VERSION)]
     argv = _ssh(request.hostname, *command)
     if _is_unlisted(host, request.hostname):
         # Register the undo first: the entry may be created even if the response is lost.

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from quorate.base.errors import ClusterError
+from quorate.base.settings import OWN_JOIN_VERSION
 from quorate.cluster.joining.peer import Peer, PeerError
 from quorate.corosync.conf import node_links
 from quorate.node.host import Host
@@ -68,7 +69,7 @@ def put_back(peer: Peer, node: str, entry: Entry, *, version: int) -> None:
     }
     form |= {f"link{number}": address for number, address in node_links(entry).items()}
     if version >= 1:
-        form["apiversion"] = 1
+        form["apiversion"] = OWN_JOIN_VERSION
     peer.call("POST", f"/cluster/config/nodes/{node}", form)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import config as cluster_config
+from quorate.base.settings import OWN_JOIN_VERSION
 from quorate.corosync.conf import parse
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
@@ -87,3 +88,25 @@ def test_what_cannot_be_removed(node: Node, api: Api, name: str, text: str) -> N
         api("DELETE", f"/cluster/config/nodes/{name}")
     assert refused.value.status == 500
     assert node.settings.cluster_conf.read_bytes() == CONF
+
+
+VNET = '{"version": 1, "vnets": {"ids": {"red": {"type": "vnet", "zone": "red"}}}}'
+
+
+@pytest.mark.parametrize(
+    ("path", "content", "cause"),
+    [
+        ("sdn/.running-config", VNET, "has VNets"),
+        ("sdn/.running-config", "{", "damaged"),
+        ("sites/peers/west.json", '{"version": 1, "name": "west"}', "paired with another site"),
+    ],
+)
+def test_node_that_would_ignore_the_clusters_rules_cannot_join(node, api, path, content, cause):
+    (file := node.settings.mountpoint / path).parent.mkdir(parents=True)
+    file.write_text(content)
+    for older in ({}, {"apiversion": "1"}, {"apiversion": "2", "force": "1"}):
+        with pytest.raises(ApiError, match=cause):
+            api("POST", "/cluster/config/nodes/n3", link0="10.0.0.3", **older)
+    assert node.settings.cluster_conf.read_bytes() == CONF
+    api("POST", "/cluster/config/nodes/n3", link0="10.0.0.3", apiversion=str(OWN_JOIN_VERSION))
+    assert "n3" in parse(node.settings.cluster_conf.read_bytes()).nodes
