@@ -16,14 +16,14 @@ RELOADED = ("pvedaemon", "pveproxy")
 
 
 @contextmanager
-def released_pair(laboratories, layer):
+def released_pair(laboratories, layer, *, members=2):
     """Two nodes that run the release, and can see the files of this version."""
     make_layer(layer)
     compile_sources()
     seen = {str(ROOT / "src"): NEW_SOURCE, str(layer): NEW_LAYER}
     with (
         clone_of(RELEASE) as clone,
-        laboratories.cluster(nodes=2, token=None, clone=clone, seen=seen) as cluster,
+        laboratories.cluster(nodes=2, members=members, token=None, clone=clone, seen=seen) as cluster,
     ):
         yield cluster
 
