@@ -56,6 +56,14 @@ def ensure_certificate(cfs: Cfs) -> str:
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(text[text.index(ssl.PEM_HEADER) :])).hexdigest()
 
 
+def read_certificate(cfs: Cfs) -> str:
+    """Without the file, return a text that the link's process reports as invalid; its other work goes on."""
+    try:
+        return cfs.read(CERTIFICATE).decode(errors="replace") or "empty"
+    except FileNotFoundError:
+        return "missing"
+
+
 def _new_certificate() -> bytes:
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization as formats

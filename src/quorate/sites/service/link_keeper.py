@@ -25,7 +25,7 @@ class LinkKeeper:
         self._host = host
         self._process: subprocess.Popen[bytes] | None = None
         self._settings: object = None
-        self._listens, self._started, self._output = False, -RESTART_SECONDS, b""
+        self._started, self._output = -RESTART_SECONDS, b""
         self.status: dict[str, Any] = {"error": "", "is_listening": False, "connections": {}}
         """Fields of `NodeStatus`."""
 
@@ -48,11 +48,12 @@ class LinkKeeper:
         listens = bool(invitations) or any(
             name in peers and not (site.addresses or site.migration) for name, site in sites.items()
         )
-        if self._process is not None and (self._process.poll() is not None or listens != self._listens):
+        if self._process is not None and self._process.poll() is not None:
             self.stop()
         if self._process is None and host.clock.monotonic() - self._started >= RESTART_SECONDS:
-            self._start(listens=listens)
-        settings = {"sites": peers, "invitations": invitations}
+            self._start()
+        certificate = keys.read_certificate(host.cfs) if listens else ""
+        settings = {"sites": peers, "invitations": invitations, "certificate": certificate}
         if self._process is not None and self._process.stdin is not None and settings != self._settings:
             with suppress(BrokenPipeError):  # it has exited, and says why
                 os.write(self._process.stdin.fileno(), json.dumps(settings).encode() + b"\n")
@@ -83,10 +84,9 @@ class LinkKeeper:
         self._process = None
         self.status |= {"is_listening": False, "connections": {}}
 
-    def _start(self, *, listens: bool) -> None:
-        certificate = [str(self._host.cfs.root / keys.CERTIFICATE)] if listens else []
+    def _start(self) -> None:
         argv = ["setpriv", "--no-new-privs", "--", sys.executable, "-I", "-m", "quorate.sites.link.process"]
-        self._process = start([*argv, *certificate], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=2)
+        self._process = start(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=2)
         assert self._process.stdout is not None
         os.set_blocking(self._process.stdout.fileno(), False)
-        self._listens, self._started, self._settings = listens, self._host.clock.monotonic(), None
+        self._started, self._settings = self._host.clock.monotonic(), None
