@@ -6,7 +6,7 @@ It only changes the links, and waits: each guest's node does the work, and finis
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -23,6 +23,7 @@ from quorate.guests.core.start_check import Purpose
 from quorate.guests.start.remote import check_on
 from quorate.node.host import Host
 from quorate.schema.plans import Choice, Effect, Kind, Plan, note, sentence
+from quorate.sites import owner_check
 from quorate.sites.errors import SiteError
 from quorate.sites.filtering import find_gap, recorded_gap
 from quorate.sites.kinds.table import KINDS
@@ -48,14 +49,18 @@ class Request:
 
 def plan(host: Host, request: Request) -> Plan:
     overview, effects, blockers = Overview(host), list[Effect](), list[str]()
+    movable: list[GuestState] = []
     for vmid in request.vmids:
         try:
             effects += _effects(host, request, guest := _checked(host, overview, vmid, request))
             if (reason := _start_blocker(host, guest)) and not request.force:
                 raise SiteError(f"guest {vmid} would not start here: {reason}")
             effects += [note(f"guest {vmid} will not start here: {reason}", vmid)] if reason else []
+            movable.append(guest)
         except SiteError as err:
             blockers.append(sentence(str(err)))
+    if not request.force:
+        blockers += map(sentence, _owners_blockers(host, request, movable))
     force = Choice("force", "Do not wait for the other site, and lose what it has not sent.", request.force)
     online = Choice("online", "Move running VMs with their memory, without a restart.", request.online)
     has_vm = any(KINDS[each.kind].moves_live for v, each in host.cfs.guests().items() if v in request.vmids)
@@ -147,6 +152,20 @@ def _check_live(host: Host, guest: GuestState, request: Request) -> None:
             raise SiteError(f"guest {guest.vmid} cannot move while it runs: {'; '.join(blockers)}")
     elif request.is_named:
         raise SiteError(f"container {guest.vmid} can only move by a restart: leave '--online' out")
+
+
+def _owners_blockers(host: Host, request: Request, guests: Sequence[GuestState]) -> Iterator[str]:
+    for site in sorted({guest.site.name for guest in guests if guest.site}):
+        theirs = {guest.link.id: guest for guest in guests if guest.site and guest.site.name == site}
+        is_live = {
+            link: _is_live(request, guest) and guest.standby.get("was_running", True)
+            for link, guest in theirs.items()
+        }
+        try:
+            for link, reason in owner_check.ask(host, site, is_live).items():
+                yield f"site '{site}' would keep guest {theirs[link].vmid}: {reason}"
+        except SiteError as err:
+            yield f"{err}: try again, or, if that site is lost, add '--force'"
 
 
 def _is_live(request: Request, guest: GuestState) -> bool:

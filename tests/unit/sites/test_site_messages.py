@@ -12,7 +12,7 @@ import zstandard
 from hypothesis import given, settings, strategies as st
 
 from quorate.config.sites.ownership import Report, Role
-from quorate.sites import invitation, messages
+from quorate.sites import invitation, messages, owner_check
 from quorate.sites.connection import MALFORMED
 from quorate.sites.errors import MAX_TEXT, SiteError
 from quorate.sites.exchange import parse_entries
@@ -58,6 +58,12 @@ def test_report_and_view_raise_only_value_errors(report, view):
         assert messages.parse_report(messages.encode(parsed := messages.parse_report(report))) == parsed
     with suppress(ValueError):
         assert messages.parse_view(messages.encode(parsed := messages.parse_view(view))) == parsed
+
+
+@given(damaged({"links": {TOKEN: True}}))
+def test_damaged_check_is_refused_or_names_only_links(fields):
+    with suppress(*MALFORMED):
+        assert all(link.isalnum() for link in owner_check.parse_request(fields))
 
 
 def test_messages_keep_their_limits():

@@ -1,4 +1,4 @@
-"""Serves one stream that the other site has opened: exchanges, one run, or a live move's memory."""
+"""Serves one stream that the other site has opened: exchanges, a check, one run, or a live move's memory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.heartbeat import Heartbeat
 from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
-from quorate.sites import exchange, messages, pairing
+from quorate.sites import exchange, messages, owner_check, pairing
 from quorate.sites.connection import MALFORMED, RUN_SILENCE, Connection
 from quorate.sites.description import Description, accept, nics_of
 from quorate.sites.errors import FAILURES, RunInterruptedError, SiteError, one_line
@@ -70,6 +70,8 @@ class _Session:
                 self._run(fields)
             elif fields.get("request") == "migrate":
                 self._migrate(fields)
+            elif fields.get("request") == owner_check.REQUEST:
+                self._check(fields)
             else:
                 self._exchanges(fields)
         except FAILURES as err:
@@ -99,6 +101,11 @@ class _Session:
             responded = host.clock.now()
             self._send({"guests": response})
             fields = self._connection.receive()[0]
+
+    def _check(self, fields: Mapping[str, Any]) -> None:
+        with self._connection.parsing():
+            wanted = owner_check.parse_request(fields)
+        self._send(owner_check.respond(self._host, dict(self._links(wanted)[0].values()), wanted))
 
     def _run(self, fields: Mapping[str, Any]) -> None:
         host, site = self._host, self._site

@@ -30,7 +30,7 @@ from quorate.maintenance.shutdown.local_node import read_guests
 from quorate.recovery.node import workflow
 from quorate.recovery.node.planner import Request
 from quorate.schema import ApiError
-from quorate.sites import pairing
+from quorate.sites import owner_check, pairing, takeover
 from quorate.sites.description import Description, Disk
 from quorate.sites.invitation import Invitation, parse_invitation
 from quorate.sites.sending.run import describe_guest
@@ -117,6 +117,31 @@ def test_standby_is_rehearsed_and_checked_for_a_takeover_but_not_sent(api, host,
     with pytest.raises(ApiError, match="would not start here: QEMU is not installed"):
         api("POST", "/cluster/sites/takeover", vmids="100")
     assert "does not own" in refusal(api, "POST", "/cluster/sites/protect", vmids="100", site="berlin")
+
+
+@pytest.mark.parametrize(
+    ("config", "is_live", "reason"),
+    [
+        ("lock: backup\n", False, "is locked (backup)"),
+        ("ide2: disks:iso/a.iso,media=cdrom\n", True, "has a medium"),
+        ("ide2: disks:iso/a.iso,media=cdrom\n", False, ""),
+    ],
+)
+def test_owner_says_what_would_keep_its_guest(host, config, is_live, reason):
+    pair(host, SENT, config)
+    reasons = owner_check.respond(host, {100: SENT}, {LINK: is_live})["reasons"]
+    assert reason in reasons[LINK] if reason else not reasons
+
+
+def test_plan_of_a_move_asks_the_owner_unless_it_is_forced(host, monkeypatch):
+    pair(host, RECEIVED)
+    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
+    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100])).blockers
+    assert "no connection to site 'berlin'" in blocker
+    monkeypatch.setattr(owner_check, "ask", lambda *_: {LINK: "it is locked"})
+    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100])).blockers
+    assert "would keep guest 100: it is locked" in blocker
+    assert not takeover.plan(host, takeover.Request(vmids=[100], force=True)).blockers
 
 
 @pytest.mark.parametrize(
