@@ -85,7 +85,7 @@ def absorb(host: Host, vmid: int, link: Link, theirs: Report, view: PeerView) ->
 
 
 def _view(vmid: int, link: Link, node: str, statuses: Mapping[str, NodeStatus], now: float) -> PeerView:
-    """Times of rare events count in whole minutes, so that an idle link repeats itself and compresses."""
+    """A standby's age counts in whole minutes, so that an idle link repeats itself and compresses."""
 
     def age(time: float | None, unit: int = 1) -> int:
         return max(0, math.ceil((now - time) / unit) * unit) if time else -1
@@ -112,8 +112,8 @@ def _view(vmid: int, link: Link, node: str, statuses: Mapping[str, NodeStatus], 
         state=standby.get("state", ""),
         age=age(copy_time(statuses, node, link.id), 60),
         points=standby.get("points", 0),
-        oldest_point=age(standby.get("oldest_point"), 60),
-        rehearsed=age(link.rehearsal.get("time"), 60),
+        oldest_point=int(standby.get("oldest_point", 0)),
+        rehearsed=link.rehearsal.get("time", 0),
         rehearsal_error=link.rehearsal.get("error", ""),
         dropped=link.dropped,
         blockers=standby.get("blockers", []),

@@ -50,8 +50,9 @@ class PeerView:
     is_offline: bool = False
     """The node of the standby does not report."""
     points: int = 0
-    oldest_point: int = -1
-    rehearsed: int = -1
+    oldest_point: int = 0
+    rehearsed: int = 0
+    """Both are times by the standby's clock, so that both sites show the same; 0 if there is none."""
     rehearsal_error: str = ""
     dropped: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)

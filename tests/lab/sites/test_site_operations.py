@@ -84,7 +84,8 @@ def test_container_is_rehearsed_in_isolation_and_moves_there_and_back(lab):
     here.sh("echo first > /data/file")
     sh(home, "ha-manager protect 200 --site away")
 
-    with away.start_process(["pvesr", "site", "rehearse", "200", "--hold", "20s"]) as task:
+    with away.start_process(["sh", "-c", "echo $$; exec pvesr site rehearse 200 --hold 1h"]) as task:
+        pid = task.stdout.readline().strip()
         for line in task.stdout:
             if "keep running" in line:
                 break
@@ -96,13 +97,18 @@ def test_container_is_rehearsed_in_isolation_and_moves_there_and_back(lab):
             f"ip route add default dev eth0; ping -c1 -W1 {away.address()} >/dev/null && echo in || echo out"
         )
         assert copy.sh(probe).strip() == "out"
-        assert task.wait() == 0
+        sh(away, f"kill -TERM {pid}")
+        assert task.wait(120) == 0
     assert "9999" not in sh(away, "pct list; pvesm list local")
     assert "rehearsal" not in sh(away, "ip link")
     wait_status(home, 200, "rehearsed", lambda row: "rehearsed" in row)
+    assert status(home, 200)["rehearsed"] == status(away, 200)["rehearsed"]
 
     sh(home, "ip link add other type bridge; pvesr site set away --target-bridge other")
     here.sh("echo second > /data/file")
+    sh(home, "pct set 200 --lock backup")
+    assert "would keep guest 200: CT is locked" in sh(away, "pvesr site takeover 200 --dry-run", fails=True)
+    sh(home, "pct unlock 200")
     sh(away, "pvesr site takeover 200")
     assert there.sh("cat /data/file; echo third > /data/file").strip() == "second"
     assert "belongs to site 'away'" in sh(home, "pct unlock 200; pct start 200", fails=True)

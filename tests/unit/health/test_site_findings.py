@@ -1,5 +1,6 @@
 """The findings about other sites, and the answer to "if this site is lost"."""
 
+import time
 from dataclasses import replace
 from typing import get_args, get_type_hints
 from unittest.mock import Mock
@@ -103,7 +104,7 @@ def test_daemon_is_needed_only_with_a_site(host):
     ("link", "status", "state", "text"),
     [
         (SENT, {}, "ok", "no recovery point; never rehearsed"),
-        (SENT, {"peer": {"oldest_point": 7200, "rehearsed": 60}}, "ok", "reach back 2"),
+        (SENT, {"peer": {"oldest_point": int(time.time()) - 216_000}}, "ok", "reach back 2"),
         (SENT, {"peer": {"dropped": ["net0"]}}, "warning", "without net0"),
         (SENT, {"peer": {"blockers": ["no memory"]}}, "error", "would not start: no memory"),
         (SENT, {"age": 600}, "error", "behind"),

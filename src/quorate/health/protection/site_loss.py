@@ -41,12 +41,8 @@ def site_answer(guest: GuestState) -> Answer:
     problems, peer = guest.problems(), guest.peer
     if not guest.is_reported:
         return unknown(problems[0].text)
-
-    def moment(key: str) -> int | None:
-        """The other site reports ages, since the clocks differ."""
-        return int(peer["time"] - peer[key]) if peer.get(key, -1) >= 0 else None
-
-    oldest, rehearsed, dropped = moment("oldest_point"), moment("rehearsed"), peer.get("dropped", [])
+    oldest, rehearsed = peer.get("oldest_point") or None, peer.get("rehearsed") or None
+    dropped = peer.get("dropped", [])
     if guest.loss is None or guest.peer.get("role") == GONE:
         parts = [f"{guest.site_label} has no known copy"]
     else:

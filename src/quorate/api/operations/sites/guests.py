@@ -58,7 +58,6 @@ def _row(host: Host, guest: GuestState) -> dict[str, object]:
     link, peer, problems = guest.link, guest.peer, guest.problems()
     is_owner = link.ownership.role is Role.OWNER
     state = "error" if any(each.is_error for each in problems) else "warning" if problems else "ok"
-    rehearsed = peer["time"] - peer["rehearsed"] if peer.get("rehearsed", -1) >= 0 else None
     row = {
         "vmid": guest.vmid,
         "type": guest.kind,
@@ -75,7 +74,7 @@ def _row(host: Host, guest: GuestState) -> dict[str, object]:
         "peer-vmid": peer.get("vmid") or None,
         "points": [point.time for point in usable_points(host.cfs, link.id)],
         "peer-points": peer.get("points") if is_owner else None,
-        "rehearsed": (rehearsed and int(rehearsed)) if is_owner else link.rehearsal.get("time"),
+        "rehearsed": (peer.get("rehearsed") or None) if is_owner else link.rehearsal.get("time"),
         "dropped": peer.get("dropped", []) if is_owner else link.dropped,
     }
     return {key: value for key, value in row.items() if value is not None}
