@@ -8,11 +8,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
+from quorate.cfs.guest_locks import guests_locked_by
 from quorate.cfs.guest_records.loose_volumes import FORMER
 from quorate.cfs.peers import proxmox_nodes
 from quorate.config.lines import encode
 from quorate.config.replication import Job, has_section, load_jobs, remove_job, set_job
 from quorate.config.sections import SectionFile
+from quorate.config.sites.records import STANDBY_LOCK
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.jobs import await_removal, editing
@@ -54,6 +56,10 @@ def check_new_job(host: Host, file: SectionFile, job_id: str, target: str) -> st
     guest = host.cfs.guests_fresh().get(vmid)
     if guest is None:
         raise ReplicationError(f"Guest '{vmid}' does not exist.")
+    if guests_locked_by(host.cfs, STANDBY_LOCK, [vmid]):
+        raise ReplicationError(
+            f"guest {vmid} is the standby of another site's guest: add the job after a takeover"
+        )
     if target not in {*host.cfs.members().nodes, host.node}:
         raise ReplicationError(f"Target '{target}' does not exist.")
     if target == guest.node:

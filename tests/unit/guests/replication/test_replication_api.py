@@ -88,10 +88,12 @@ def test_job_is_created_run_changed_and_removed(cluster):
         ("104-0", {}, "storage 'mine' is not available on node 'n2'"),
         ("105-0", {}, "missing replicate feature on volume 'zfs:subvol-105-disk-0'"),
         ("106-0", {}, "local file/device '/dev/sdz'"),
+        ("107-0", {}, "is the standby of another site's guest"),
     ],
 )
 def test_job_that_could_not_work_is_refused(cluster, job, options, message):
     cluster.set_guest(103, "scsi0: nas:103/vm-103-disk-0.raw\nscsi1: thin:vm-103-disk-0,replicate=0\n")
+    cluster.set_guest(107, "lock: standby\nscsi0: thin:vm-107-disk-0\n")
     cluster.set_guest(104, "scsi0: mine:vm-104-disk-0\n")
     cluster.set_guest(
         105, "rootfs: local:105/vm-105-disk-0.raw\nmp0: zfs:subvol-105-disk-0,mp=/data\n", kind="lxc"
