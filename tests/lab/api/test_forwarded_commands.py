@@ -47,6 +47,11 @@ def test_vm_of_another_node(lab, allow_warnings):
         terminal.type("\x03")
         terminal.expect("interrupted", timeout=TIMEOUT)
         assert terminal.end(timeout=TIMEOUT) == 130
+    with n1.start_process(["sh", "-c", "echo $$; exec qm wait 100"]) as command:
+        pid = command.stdout.readline().strip()
+        assert "waiting until" in command.stdout.readline()
+        sh(n1, f"kill -TERM {pid}")
+        assert command.wait(TIMEOUT) == 130
     assert sh(n2, "pgrep -f '^qm wait' || true") == ""
     assert "migration finished" in sh(n1, "qm stop 100; qm migrate 100 n1")
     assert sh(n2, "qm status 100; qm destroy 100; ls /etc/pve/nodes/n1/qemu-server") == "status: stopped\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import os
 import shlex
+import signal
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -48,7 +49,7 @@ def reach(host: Host, node: str) -> Remote:
 
 
 def run_there(remote: Remote, argv: Sequence[str], stdin: bytes = b"") -> int:
-    """Run ``argv`` with this input, pass on Ctrl-C, and return the exit status. Raises CommandFailed.
+    """Run ``argv`` with this input, pass on Ctrl-C and SIGTERM; return its status. Raises CommandFailed.
 
     The command travels as SSH's input, since it may contain secrets, and since SSH must not consume the
     input of a calling script.
@@ -65,6 +66,7 @@ def run_there(remote: Remote, argv: Sequence[str], stdin: bytes = b"") -> int:
         own_session=True,
     )
     assert ssh.stdin is not None
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)  # it stops a local task too
     try:
         try:
             _send(ssh, os.fsencode(script))
@@ -76,6 +78,7 @@ def run_there(remote: Remote, argv: Sequence[str], stdin: bytes = b"") -> int:
         text = f"500 no result from node '{remote.node}': got timeout ({err.timeout:g} s)"
         raise CommandFailed(text, NO_RESULT) from None
     finally:
+        signal.signal(signal.SIGTERM, previous)
         kill_child(ssh, KILL_TIMEOUT)
         with suppress(BrokenPipeError):
             ssh.stdin.close()
