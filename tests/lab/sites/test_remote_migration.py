@@ -110,6 +110,7 @@ def test_refusals_change_nothing(lab, endpoint, allow_warnings):
         (f"301 {endpoint} {MAPS} --delete", "would destroy what stays behind (unused0)"),
         (f"301 {endpoint} --target-storage local --target-bridge dmz", "Datastore.AllocateSpace"),
         (f"301 {endpoint} --target-storage data --target-bridge 1", "SDN.Use"),
+        (f"301 {endpoint.replace(target.address(), source.address())} {MAPS} --dry-run", "of this cluster"),
         (f"301 {wrong_token} {MAPS}", "does not know the API token"),
         (f"301 {endpoint.partition(',fingerprint')[0]}' {MAPS}", "is not trusted"),
     ):
@@ -148,3 +149,24 @@ def test_interrupted_migration_leaves_the_vm_running_and_can_be_repeated(lab, en
     sh(source, f"{command} --online")
     assert is_running(target, 104)
     assert_unpaired(source, target)
+
+
+def test_disk_of_odd_size_moves_live_while_a_site_is_invited_and_removed(lab, endpoint):
+    source, target = lab.nodes
+    disk = "/var/lib/vz/images/105/vm-105-disk-0.raw"
+    sh(source, f"mkdir $(dirname {disk}); head -c {(2 << 20) + 512} /dev/urandom > {disk}")
+    sh(source, "qm create 105 --kvm 0 --memory 32 --scsi0 local:105/vm-105-disk-0.raw --start 1")
+    command = f"qm remote-migrate 105 105 {endpoint} {MAPS} --online --bwlimit 100 2>&1"
+    with source.start_process(["sh", "-c", command]) as task:
+        wait_for(lambda: "vm-105" in sh(target, "pvesm list data"), timeout=60, what="the copy to begin")
+        for node in lab.nodes:
+            link = sh(node, "pgrep -f '[s]ites.link.process'")
+            sh(node, "pvesr site invite third")
+            assert "*:8016" in sh(node, "ss -tln")
+            sh(node, "pvesr site remove third")
+            wait_for(lambda node=node: "*:8016" not in sh(node, "ss -tln"), timeout=30, what="a closed port")
+            assert sh(node, "pgrep -f '[s]ites.link.process'") == link
+        assert task.wait(300) == 0, task.stdout.read()
+    assert is_running(target, 105)
+    digest = f"head -c {(2 << 20) + 512} $(pvesm path {{}}:105/vm-105-disk-0.raw) | sha256sum"
+    assert sh(source, digest.format("local")) == sh(target, digest.format("data"))

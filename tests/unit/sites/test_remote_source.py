@@ -30,7 +30,7 @@ REQUEST = source.Request(
 def host(api, monkeypatch):
     monkeypatch.setattr("quorate.sites.protection.nodes_without_sites", lambda _: [])
     monkeypatch.setattr(source.Migration, "_call", lambda *_, **__: {"blockers": []})
-    return Host(settings=api.settings, node="n1")
+    return Host(settings=api.settings, node="n1", lookup=lambda _: [])
 
 
 def migration(host, text="", **changes):

@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from quorate.base.dataclass import dataclass
 from quorate.base.errors import ClusterError
+from quorate.base.settings import API_PORT
 from quorate.base.throttle import ProgressTimer
 from quorate.base.waiting import wait_until
 from quorate.cfs.sites import store
@@ -24,10 +25,12 @@ from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.sites.ownership import Ownership, Role
 from quorate.config.sites.records import Link, Site
 from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.entries import entries
 from quorate.guests.migration.disks import target_of
 from quorate.guests.migration.vm.task import running_state
+from quorate.node.host import Host
 from quorate.schema.plans import Effect, Kind, Plan, note, sentence
 from quorate.schema.properties import properties
 from quorate.sites import pairing, protection
@@ -89,6 +92,8 @@ class Migration:
             found.insert(0, f"guest {vmid} is locked ({lock})")
         if store.read_link(self._host.cfs, vmid, fresh=True) is not None:
             found.append(f"guest {vmid} is linked to another site: see 'pvesr site status {vmid}'")
+        if _is_own_cluster(self._host, request):
+            found.append(f"{request.host} is a node of this cluster: use '{TOOLS[self._guest.kind]} migrate'")
         blockers = [*protection.old_nodes(self._host), *map(sentence, found)]
         if not blockers:
             theirs = self._call("POST", PATH, self._offer(description), form="plan")
@@ -283,6 +288,18 @@ def _connect(request: Request, timeout: float) -> Peer:
     peer = Peer(request.host, pin=request.fingerprint, port=request.port, timeout=timeout)
     peer.use_api_token(request.token)
     return peer
+
+
+def _is_own_cluster(host: Host, request: Request) -> bool:
+    """The CA would not tell: a node that was separated keeps it. Another port may lead through a tunnel."""
+    try:
+        addresses = host.lookup(request.host) if request.port == API_PORT else ()
+    except OSError:
+        return False  # the request to the target reports it
+    return any(
+        host.has_address(address) or any(each.ip == address for each in host.cfs.members().nodes.values())
+        for address in addresses
+    )
 
 
 def _pairs(names: set[str], mapping: Mapping[str, str]) -> str:

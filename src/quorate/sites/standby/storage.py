@@ -20,6 +20,7 @@ from quorate.sites.description import Description, Disk
 from quorate.sites.errors import SiteError
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.standby.config import keep_unused
+from quorate.storage.backends.files.image_files import BLOCK
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.record import Entry
 from quorate.storage.replicas.store import Store
@@ -80,6 +81,8 @@ def provide_volumes(
             if file.current.values.keys() >= {*UNUSED}:
                 raise SiteError(f"the standby has {len(UNUSED)} former disks: delete its recovery points")
             form = _format(storages, storage, description.kind, disk, host.node)
+            if site.migration and disk.size % BLOCK:  # only a raw disk can hide that it was rounded up
+                form = "raw"
             volid = storages.allocate(storage, vmid, disk.size, format=form, thin=True)
             with store.locked(recover=False):
                 store.update({volid: Entry(complete=False, written=False)})
