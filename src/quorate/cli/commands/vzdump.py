@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
@@ -96,7 +95,6 @@ def _run(settings: Settings, values: dict[str, Any]) -> int:
         if not values.get("quiet") and not values.get("stop"):
             print(f"none of the selected guests is on node '{node}'", file=sys.stderr)
         return 0
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # which stops the task
     with Path(os.devnull).open("w") as nowhere:
         stream = nowhere if values.get("quiet") else sys.stdout if stdout is None else sys.stderr
         return follow(Upid.parse(result), settings, stream)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from typing import Final, TextIO
 
@@ -18,11 +19,11 @@ FAILED: Final = 255
 def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
     """Copy the log to ``stream`` until the task exits; return 0, or 255 with the error on stderr.
 
-    The log's final status line is not copied. Ctrl-C stops the task.
+    The log's final status line is not copied. Ctrl-C and SIGTERM stop the task.
     """
     store = TaskStore(settings)
     log = store.open_log(upid)
-    held = b""
+    held, previous = b"", signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         while True:
             running = upid.is_running()
@@ -40,6 +41,7 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
         if status_kind(task_status(store.log_path(upid))) == "unknown":
             print("interrupted: the task did not stop in time, and was killed", file=sys.stderr)
     finally:
+        signal.signal(signal.SIGTERM, previous)
         os.close(log)
     status = task_status(store.log_path(upid))
     if held and not held.startswith(b"TASK "):
