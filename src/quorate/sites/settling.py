@@ -8,10 +8,8 @@ from typing import Final
 
 from quorate.base.lock import file_lock
 from quorate.base.waiting import wait_until
-from quorate.cfs.ha_store import ResourceStore
 from quorate.cfs.sites import clearance, store as records
 from quorate.cfs.sites.flushing import flush
-from quorate.config.availability import ha
 from quorate.config.guest import is_true
 from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import Link
@@ -68,21 +66,12 @@ def _settle(host: Host, vmid: int) -> None:
 
 
 def start_waiting(host: Host, vmid: int) -> None:
-    """Repeat a boot's or HA's start that was refused for lack of clearance. Raises QuorateError."""
+    """Repeat a boot's start that was refused for lack of clearance. Raises QuorateError."""
     clearance.waiting_marker(host.settings, vmid).unlink(missing_ok=True)
     guest = load_guest(host, vmid)
-    if (managed := find_managed(host, guest.kind, vmid)) is None:
-        if is_true(guest.config.read().current.values.get("onboot")) and (problem := _start(guest)):
-            host.out.warning(f"guest {vmid}: {problem}")
-    elif managed.state == "started" and parking.ha_service_state(guest) == "error":
-        resources, sid = ResourceStore(host.cfs), ha.resource_id(guest.kind, vmid)
-        resources.set_state(sid, "disabled")
-        try:
-            wait_until(
-                lambda: parking.ha_service_state(guest) != "error", parking.HA_SECONDS, 0.2, host.clock
-            )
-        finally:
-            resources.set_state(sid, "started")
+    is_due = is_true(guest.config.read().current.values.get("onboot"))
+    if is_due and find_managed(host, guest.kind, vmid) is None and (problem := _start(guest)):
+        host.out.warning(f"guest {vmid}: {problem}")
 
 
 def _activate(guest: Guest, link: Link) -> None:

@@ -15,7 +15,12 @@ from quorate.cfs.sites import clearance
 from quorate.config.sites.ownership import Ownership, Role
 from quorate.config.sites.records import Link, dump_record
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.sites.start_gate import CLEARANCE_SECONDS, SHORTEST_WAIT, require_ownership
+from quorate.guests.core.sites.start_gate import (
+    CLEARANCE_SECONDS,
+    SHORTEST_WAIT,
+    awaited_site,
+    require_ownership,
+)
 from quorate.node.host import CollectedWarnings, Host
 
 OWNED = Ownership(role=Role.OWNER, epoch="a" * 32, is_disclosed=True)
@@ -110,3 +115,14 @@ def test_damaged_link_refuses_the_start(node):
     node.path.write_text("{")
     with pytest.raises(GuestError, match="unknown which site owns"):
         node.start()
+
+
+@pytest.mark.parametrize("wait", [-1, 100])
+def test_ha_waits_exactly_as_long_as_a_start_would_be_refused(node, wait):
+    assert awaited_site(node.host, 100) is None
+    node.store(link := replace(LINK, wait=wait))
+    assert "waiting for the other site" in awaited_site(node.host, 100)
+    node.waited = 100
+    assert (awaited_site(node.host, 100) is None) == (wait > 0)
+    node.clear(link)
+    assert awaited_site(node.host, 100) is None

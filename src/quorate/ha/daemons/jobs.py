@@ -18,6 +18,7 @@ from quorate.guests.core import late_shutdown
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.marks import Mark, mark_change, needs_last_run
 from quorate.guests.core.replicas.records import replicas_of
+from quorate.guests.core.sites.start_gate import awaited_site
 from quorate.guests.core.startup import PLANNED_SHUTDOWN_SECONDS, planned_shutdown_limit
 from quorate.guests.core.task_groups import is_paused
 from quorate.guests.workflows import actions
@@ -115,7 +116,8 @@ def _reason_to_wait(host: Host, job: Job, *, has_failed: bool) -> str | None:
     """A guest's disks are examined only if there is cause, so that an ordinary start pays nothing."""
     outage = reason_to_wait(host, _vmid(job), job.waited, has_failed)
     if outage or has_failed or job.waited:
-        return failed_disks.request_move(host, _vmid(job), job.waited) or outage
+        vmid = _vmid(job)
+        return failed_disks.request_move(host, vmid, job.waited) or outage or awaited_site(host, vmid)
     return None
 
 

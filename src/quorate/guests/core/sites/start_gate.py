@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.errors import raising
 from quorate.base.waiting import wait_until
@@ -10,6 +10,9 @@ from quorate.cfs.errors import CfsError
 from quorate.cfs.guest_records.table import SITE_LINKS
 from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
+
+if TYPE_CHECKING:
+    from quorate.config.sites.records import Link
 
 CLEARANCE_SECONDS: Final = 30.0
 """How long after a boot starts wait for the other site. It normally responds within three seconds."""
@@ -65,7 +68,7 @@ def require_ownership(host: Host, vmid: int) -> None:
                 raise GuestError(f"guest {vmid} is moving between the sites: see 'pvesr site status {vmid}'")
             raise GuestError(f"guest {vmid} belongs to {name}: '{override}' moves it here")
         if not clearance.is_cleared(host.settings, link):
-            if not 0 <= link.wait <= host.clock.now() - clearance.first_wait(host.settings):
+            if not _has_waited(host, link):
                 clearance.note_waiting(host.settings, vmid)
                 raise GuestError(
                     f"guest {vmid} is not started, because {name} may have taken it over and does not"
@@ -74,3 +77,26 @@ def require_ownership(host: Host, vmid: int) -> None:
                 )
             host.out.warning(f"{name} does not respond: if it has taken guest {vmid} over, it now runs twice")
         clearance.waiting_marker(host.settings, vmid).unlink(missing_ok=True)
+
+
+def awaited_site(host: Host, vmid: int) -> str | None:
+    """Return why a start would be refused on every node until the other site responds. Raises CfsError."""
+    if not host.cfs.exists(SITE_LINKS.at(vmid)):
+        return None
+    from quorate.cfs.sites import clearance, store
+
+    link = store.read_links(host.cfs, [vmid])[0].get(vmid)
+    if (
+        link is None
+        or not link.is_active
+        or clearance.is_cleared(host.settings, link)
+        or _has_waited(host, link)
+    ):
+        return None
+    return "waiting for the other site, which may have taken it over: see 'pvesr site status'"
+
+
+def _has_waited(host: Host, link: Link) -> bool:
+    from quorate.cfs.sites import clearance
+
+    return 0 <= link.wait <= host.clock.now() - clearance.first_wait(host.settings)
