@@ -48,11 +48,13 @@ class PeerView:
     age: int = -1
     """Since when the owner's guest may differ from that state; -1 if unknown."""
     is_offline: bool = False
-    """The node of the standby does not report."""
+    """The guest's node at that site does not report."""
     points: int = 0
     oldest_point: int = 0
     rehearsed: int = 0
-    """Both are times by the standby's clock, so that both sites show the same; 0 if there is none."""
+    rewound: int = 0
+    """The point from before the guest's recent return to older data. All three are times by the standby's
+    clock, so that both sites show the same; 0 if there is none."""
     rehearsal_error: str = ""
     dropped: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)

@@ -8,6 +8,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from quorate.base.dataclass import dataclass
 from quorate.base.units import age_text
+from quorate.cfs.client import Cfs
 from quorate.cfs.sites import clearance, store
 from quorate.cfs.sites.status import NodeStatus, copy_time, read_statuses
 from quorate.config.sites.ownership import Role
@@ -15,6 +16,7 @@ from quorate.config.sites.records import DEFAULT_MAX_LOSS, Link, Site
 from quorate.node.host import Host
 from quorate.sites.errors import SiteError
 from quorate.sites.filtering import recorded_gap
+from quorate.sites.standby.privileges import ID_MAP_GAP, has_id_map
 
 SILENT_SECONDS: Final = 60.0
 """Without an exchange for this long, a site counts as unreachable. A standby's node asks every 15 s."""
@@ -36,6 +38,7 @@ class Problem(NamedTuple):
         "incomplete",
         "unfiltered",
         "repaired",
+        "rewound",
     ]
     is_error: bool
     text: str
@@ -69,6 +72,16 @@ class GuestState:
         return self.link.ownership.role is Role.OWNER and bool(self.peer.get("is_conflict"))
 
     @property
+    def stranded(self) -> str:
+        """Return why a guest that this site has asked for cannot arrive; empty if nothing is known."""
+        if self.link.ownership.role is not Role.ARRIVING or not self.peer.get("is_offline"):
+            return ""
+        return (
+            f"its node at {self.site_label} is offline. The guest stays down until that node returns, unless"
+            f" 'pvesr site takeover {self.vmid} --force' starts it here"
+        )
+
+    @property
     def loss(self) -> int | None:
         return None if self.copy_time is None else max(0, round(self.now - self.copy_time))
 
@@ -76,8 +89,9 @@ class GuestState:
         """Return them with the gravest first."""
         found = [*self._of_owner()] if self.link.ownership.role is Role.OWNER else [*self._of_standby()]
         if not self.link.is_settled or self.link.ownership.role in (Role.RELEASED, Role.ARRIVING):
-            text = f"it is moving between the sites{': ' if self.link.problem else ''}{self.link.problem}"
-            found.insert(0, Problem("moving", bool(self.link.problem) or not self.is_in_contact, text))
+            cause = self.link.problem or self.stranded
+            text = f"it is moving between the sites{': ' if cause else ''}{cause}"
+            found.insert(0, Problem("moving", bool(cause) or not self.is_in_contact, text))
         if not self.is_reported:
             found = [Problem("silent", True, f"its node '{self.node}' is offline, or does not run pve-sites")]
         return sorted(found, key=lambda problem: not problem.is_error)
@@ -136,7 +150,11 @@ class GuestState:
         cause = f": {error}" if error else ""
         if not self.is_in_contact:
             yield Problem("silent", True, f"{self.site_label} does not respond")
-        if self.loss is None:
+        if self.loss is None and self.link.has_copy and not self.peer:
+            yield Problem(
+                "late", bool(error), f"the standby's age is unknown until that site responds{cause}"
+            )
+        elif self.loss is None:
             yield Problem("late", bool(error), f"the standby has no known complete copy yet{cause}")
         elif self.loss > max_loss:
             yield Problem(
@@ -151,7 +169,10 @@ class Overview:
 
     def __init__(self, host: Host) -> None:
         cfs, self.now = host.cfs, host.clock.now()
-        self.sites, self.statuses = store.read_sites(cfs), read_statuses(cfs, self.now)
+        self.sites, offline = store.read_sites(cfs), offline_nodes(cfs)
+        self.statuses = {
+            node: each for node, each in read_statuses(cfs, self.now).items() if node not in offline
+        }
         self._guests = cfs.guests()
         self.links, self.damaged = store.read_links(cfs)
 
@@ -208,6 +229,11 @@ class Overview:
         )
 
 
+def offline_nodes(cfs: Cfs) -> set[str]:
+    """Their last status still looks fresh for a while. Raises CfsError."""
+    return {node for node, member in cfs.members().nodes.items() if not member.online}
+
+
 def time_text(moment: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(moment))
 
@@ -224,10 +250,16 @@ def _of_takeover(standby: Mapping[str, Any], dropped: Any, rehearsal_error: str)
         yield Problem("failing", True, f"the standby is damaged: {problem}")
     if blockers := standby.get("blockers"):
         yield Problem("incomplete", True, f"the standby would not start: {'; '.join(blockers)}")
+    if point := standby.get("rewound"):
+        text = f"it was set back to a replica or a backup; its standby keeps the state of {time_text(point)}"
+        advice = f"'pvesr site rehearse ID --point {point} --hold 1h' at the standby's site boots that"
+        yield Problem("rewound", False, f"{text}: {advice}")
     if rehearsal_error:
         yield Problem("incomplete", True, f"the last rehearsal has failed: {rehearsal_error}")
     if gap := recorded_gap(dropped):
         yield Problem("unfiltered", True, f"the standby lacks {gap}")
+    if has_id_map(dropped):
+        yield Problem("incomplete", True, f"the standby lacks {ID_MAP_GAP}")
     if nics := [each for each in dropped if each.startswith("net")]:
         advice = "'pvesr site set NAME --target-bridge BRIDGE' at the standby's site connects them"
         yield Problem("incomplete", False, f"the standby's NICs {', '.join(nics)} are disconnected: {advice}")

@@ -17,6 +17,7 @@ from quorate.sites.connection import Connection
 from quorate.sites.errors import one_line
 from quorate.sites.link.sockets import open_stream
 from quorate.sites.live.offer import owner_blockers
+from quorate.sites.overview import offline_nodes
 
 REQUEST: Final = "check"
 RESPONSE_SECONDS: Final = 20.0
@@ -40,9 +41,11 @@ def parse_request(fields: Mapping[str, Any]) -> dict[str, bool]:
 
 def respond(host: Host, links: Mapping[int, Link], is_live: Mapping[str, bool]) -> dict[str, object]:
     """Runs on any node of the owner. Raises CfsError, GuestError."""
-    guests, reasons = host.cfs.guests_fresh(), {}
+    guests, offline, reasons = host.cfs.guests_fresh(), offline_nodes(host.cfs), {}
     for vmid, link in links.items():
-        if vmid in guests and link.is_active:  # otherwise a move has begun, and holds the lock itself
+        if vmid in guests and guests[vmid].node in offline:
+            reasons[link.id] = "its node is offline: wait for it, or add '--force'"
+        elif vmid in guests and link.is_active:  # otherwise a move has begun, and holds the lock itself
             file = ConfigReader(host, vmid, guests[vmid].kind).read(guests[vmid].node)
             if reason := _reason(guests[vmid].kind, file, is_live=is_live[link.id]):
                 reasons[link.id] = reason

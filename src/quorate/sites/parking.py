@@ -12,7 +12,7 @@ from typing import Final
 from quorate.base.waiting import wait_until
 from quorate.cfs.guest_records.identity import after_restore
 from quorate.cfs.ha_store import ResourceStore
-from quorate.cfs.sites import store as records
+from quorate.cfs.sites import rewinds, store as records
 from quorate.config.availability import ha
 from quorate.config.guest import GuestFile
 from quorate.config.replication import set_job
@@ -93,6 +93,7 @@ def park(guest: Guest, link: Link) -> None:
         if not guest.is_stopped():
             raise SiteError("it is still running")
         link = lock_config(guest, link, file)
+    rewinds.forget_rewind(host.cfs, guest.vmid)
     jobs = jobs_of(host.cfs, guest.vmid)
     for job in jobs:  # they will be outdated when the guest returns
         forget_replica(host.cfs, guest.vmid, job.target)

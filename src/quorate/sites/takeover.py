@@ -15,6 +15,7 @@ from quorate.base.throttle import ProgressTimer
 from quorate.base.units import age_text
 from quorate.cfs.sites import clearance, store
 from quorate.config.guest import is_true
+from quorate.config.keyvalue import KeyValues
 from quorate.config.sites import ownership
 from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import Link
@@ -29,7 +30,8 @@ from quorate.sites.filtering import find_gap, recorded_gap
 from quorate.sites.kinds.table import KINDS
 from quorate.sites.live.offer import standby_blockers
 from quorate.sites.overview import GONE, GuestState, Overview, time_text
-from quorate.sites.standby.point_data import find_point
+from quorate.sites.standby.point_data import check_consent, find_point
+from quorate.sites.standby.privileges import ID_MAP_GAP, has_id_map
 from quorate.sites.start_order import start_groups, startup_of
 
 MOVE_SECONDS: Final = 6 * 3600.0
@@ -46,6 +48,11 @@ class Request:
     is_named: bool = True
     """The user has named the guests: ``force`` starts stopped ones too, and ``online`` restarts none."""
 
+    @property
+    def takes_what_it_can(self) -> bool:
+        """When a site is lost, one guest that cannot be taken must not keep all others down."""
+        return self.force and not self.is_named
+
 
 def plan(host: Host, request: Request) -> Plan:
     overview, effects, blockers = Overview(host), list[Effect](), list[str]()
@@ -59,6 +66,8 @@ def plan(host: Host, request: Request) -> Plan:
             movable.append(guest)
         except SiteError as err:
             blockers.append(sentence(str(err)))
+    if request.takes_what_it_can and movable:
+        effects, blockers = [*effects, *(note(f"left out: {text.rstrip('.')}") for text in blockers)], []
     if not request.force:
         blockers += map(sentence, _owners_blockers(host, request, movable))
     force = Choice("force", "Do not wait for the other site, and lose what it has not sent.", request.force)
@@ -70,7 +79,15 @@ def plan(host: Host, request: Request) -> Plan:
 
 def take_over(host: Host, request: Request) -> None:
     overview, failed = Overview(host), dict[int, str]()
-    guests = {vmid: _checked(host, overview, vmid, request) for vmid in request.vmids}
+    guests: dict[int, GuestState] = {}
+    for vmid in request.vmids:
+        try:
+            guests[vmid] = _checked(host, overview, vmid, request)
+        except SiteError as err:
+            if not request.takes_what_it_can:
+                raise
+            failed[vmid] = str(err)
+            host.out.error(f"guest {vmid} is left out: {err}")
     options = {vmid: _options(host, guest) for vmid, guest in guests.items()}
     groups = start_groups({vmid: each.get("startup", "") for vmid, each in options.items()})
     for number, group in enumerate(groups, 1):
@@ -140,15 +157,20 @@ def _checked(host: Host, overview: Overview, vmid: int, request: Request) -> Gue
             raise SiteError(f"guest {vmid} is still moving to {guest.site_label}")
         if recorded_gap(link.dropped) and (gap := find_gap(host, link.described.get("firewall", ""))):
             raise SiteError(f"guest {vmid} would lack {gap[0]}")
+        if has_id_map(link.dropped) and not has_id_map(
+            KINDS[guest.kind].further_dropped(_config(host, guest))
+        ):
+            raise SiteError(f"guest {vmid} would lack {ID_MAP_GAP}")
         if request.online and guest.standby.get("was_running", True):
             _check_live(host, guest, request)
+    if link.phase == "parked":
+        check_consent(host, vmid, link, request.point)
     return guest
 
 
 def _check_live(host: Host, guest: GuestState, request: Request) -> None:
     if KINDS[guest.kind].moves_live:
-        conf = ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current.values
-        if blockers := [*standby_blockers(conf, guest.link.dropped)]:
+        if blockers := [*standby_blockers(_config(host, guest).values, guest.link.dropped)]:
             raise SiteError(f"guest {guest.vmid} cannot move while it runs: {'; '.join(blockers)}")
     elif request.is_named:
         raise SiteError(f"container {guest.vmid} can only move by a restart: leave '--online' out")
@@ -215,7 +237,11 @@ def _start_blocker(host: Host, guest: GuestState) -> str:
 
 def _options(host: Host, guest: GuestState) -> Mapping[str, str]:
     described: Mapping[str, str] | None = guest.link.described.get("options")
-    return described or ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current.values
+    return described or _config(host, guest).values
+
+
+def _config(host: Host, guest: GuestState) -> KeyValues:
+    return ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current
 
 
 def _begin(host: Host, request: Request, guest: GuestState, starts_at_boot: bool) -> None:
@@ -282,6 +308,8 @@ def _check_progress(overview: Overview, links: Mapping[int, Link], elapsed: floa
                 f"{guest.site_label} does not respond. If it has shut guest {guest.vmid} down, it starts the"
                 " guest again once the sites have contact; '--force' starts it here"
             )
+        if guest.stranded:
+            raise SiteError(f"guest {guest.vmid} has not arrived: {guest.stranded}")
         if elapsed > MOVE_SECONDS or guest.node not in overview.statuses:
             raise SiteError(f"guest {guest.vmid} has not arrived: see 'pvesr site status {guest.vmid}'")
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from lab import wait_for
 from lab.cluster import form_cluster, join, wait_writable
 from lab.guests.checking_vm import install
+from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.sites.support_sites import DISK, SiteVM, is_running, pair, sh, status, wait_status
 
 pytestmark = pytest.mark.long
@@ -101,3 +104,41 @@ def test_managed_and_replicated_guest_moves_through_relays_and_gets_its_protecti
     vm.wait_until_sent(away, vm.acknowledged())
     assert "comparing 'local:101" not in n2.journal("pve-sites")
     wait_status(n2, 101, "in order", lambda row: row["state"] == "ok")
+
+
+def test_failover_to_an_older_replica_leaves_a_point_and_ha_waits_for_the_site(lab, allow_warnings):
+    allow_warnings(f"{NODE_FAILURE}|vm:102|qmstart:102")
+    n1, n2, n3, n4 = lab.nodes[:4]
+    vm = SiteVM(lab.nodes, 102)
+    vm.boot(n3, DISK)
+    sh(n3, "pvesr create-local-job 102-0 n2 --schedule '*/30'; ha-manager add vm:102")
+    away = protect(lab, vm, n3)
+    sh(n3, "pvesr run --id 102-0")
+    wait_for(lambda: "vm:102 (n3, started)" in sh(n1, "ha-manager status"), timeout=120, period=1, what="HA")
+    vm.wait_for_progress(n3)
+    vm.wait_until_sent(away, vm.acknowledged())
+
+    sh(n4, "systemctl stop pve-sites")
+    state = away.read_file("/var/lib/pve-manager/replicas/102/site.json")
+    n3.power_cut()
+    for node in (n1, n2):  # as after a power cut of the whole site
+        sh(node, "systemctl stop pve-sites; rm -r /run/pve-sites/cleared")
+    for node in (n1, n2):
+        sh(node, "systemctl start pve-sites")
+    wait_for(
+        lambda: "waiting for the other site" in sh(n1, "ha-manager status"),
+        timeout=400,
+        period=2,
+        what="HA to wait",
+        seen=lambda: sh(n1, "ha-manager status"),
+    )
+    assert "vm:102 (n2, " in sh(n1, "ha-manager status")
+    sh(n4, "systemctl start pve-sites")
+    wait_for(lambda: is_running(n2, 102), timeout=120, period=1, what="the start")
+    for node in (n2, away):
+        wait_status(node, 102, "the report", lambda row: "was set back" in " ".join(row["problems"]))
+    link = json.loads(away.read_file("/etc/pve/sites/guests/102.json"))["id"]
+    points = json.loads(away.read_file(f"/etc/pve/sites/points/{link}.json"))["points"]
+    (kept,) = (point for point in points if point["rewind"])
+    assert kept["copy"]["state"] in state
+    wait_for(lambda: not sh(n1, "ls /etc/pve/sites/rewinds"), timeout=60, what="the end of the note")

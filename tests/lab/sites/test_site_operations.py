@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -126,17 +127,52 @@ def test_container_is_rehearsed_in_isolation_and_moves_there_and_back(lab):
     assert "staging" not in sh(home, "ls -a /var/lib/vz/images/200")
 
 
+def test_restore_of_an_older_backup_leaves_the_newer_data_in_a_point(lab):
+    home, away = lab.nodes
+    sh(home, "qm create 103 --kvm 0 --memory 32 --scsi0 local:0.01; mkdir /srv/dump")
+    write(home, 103, "scsi0", 1)
+    sh(home, "vzdump 103 --dumpdir /srv/dump --compress 0; ha-manager protect 103 --site away")
+    for value in (2, 3):  # the hourly point has the first state
+        write(home, 103, "scsi0", value)
+        await_data(away, 103, "scsi0", value)
+    sh(home, "qmrestore /srv/dump/*.vma 103 --force 1 --storage local")
+    await_data(away, 103, "scsi0", 1)
+    row = wait_status(home, 103, "the report", lambda row: "was set back" in " ".join(row["problems"]))
+    point = re.search(r"--point (\d+)", " ".join(row["problems"]))[1]
+    sh(away, f"pvesr site takeover 103 --force --point {point}; qm stop 103")
+    assert holds(away, 103, "scsi0", 3)
+
+
 def test_privileged_container_and_a_full_pool_are_refused(lab):
     home, away = lab.nodes
     Ct(home, 201).create("--unprivileged", "0", rootfs="local:0.1")
     assert "--privileged 1" in sh(home, "ha-manager protect 201 --site away", fails=True)
     assert "201" not in sh(away, "pct list")
+    sh(away, "pvesr site set home --privileged 1")
+    sh(home, "ha-manager protect 201 --site away")
+    sh(away, "pvesr site set home --privileged 0")
+    for command in ("rehearse 201", "takeover 201", "takeover 201 --force"):
+        assert "--privileged 1" in sh(away, f"pvesr site {command}", fails=True)
+    sh(home, "pct set 201 --memory 99")
+    wait_status(home, 201, "a refused run", lambda row: "--privileged 1" in " ".join(row["problems"]))
     sh(home, "ha-manager unprotect 201 --site away")
 
     sh(away, "pveum pool set-limits site-home --disk 1")
     sh(home, "qm create 202 --scsi0 local:2")
     assert "site-home" in sh(home, "ha-manager protect 202 --site away", fails=True)
     assert "vm-202" not in sh(away, "pvesm list local")
+
+
+def test_container_with_an_id_map_moves_only_once_its_standby_has_one(lab):
+    home, away = lab.nodes
+    add_map = "printf 'lxc.idmap: %s 0 100000 65536\\n' u g >> /etc/pve/lxc/203.conf"
+    Ct(home, 203).create("--unprivileged", "1", rootfs="local:0.1")
+    sh(away, "pveum pool set-limits site-home --disk 100")
+    sh(home, f"{add_map}; ha-manager protect 203 --site away")
+    wait_status(home, 203, "the report", lambda row: "its ID map" in " ".join(row["problems"]))
+    assert "would lack its ID map" in sh(away, "pvesr site takeover 203", fails=True)
+    sh(away, f"{add_map}; pvesr site takeover 203")
+    wait_status(home, 203, "in order", lambda row: row["state"] == "ok")
 
 
 def test_token_works_once_and_the_link_has_no_root(lab):

@@ -50,6 +50,7 @@ def codes(host):
         (SENT, {"sent": {"state": ""}}, ["COPY_PENDING"]),
         (SENT, {"sent": {"error": "no space"}}, ["RUN_FAILED"]),
         (SENT, {"sent": {"repaired": 2**32}}, ["STANDBY_REPAIRED"]),
+        (SENT, {"peer": {"rewound": 1}}, ["NEWER_POINT"]),
         (SENT, {"peer": {"blockers": ["no bridge"]}}, ["STANDBY_UNUSABLE"]),
         (SENT, {"peer": {"problem": "a volume is missing"}}, ["STANDBY_UNUSABLE"]),
         (SENT, {"peer": {"dropped": ["net0"]}}, ["NICS_DISCONNECTED"]),

@@ -29,6 +29,7 @@ OWNER = GuestState(
 )
 STANDBY = replace(OWNER, link=Link(id="l", site="s"), sent={}, peer={"role": Role.OWNER, "is_sending": True})
 FORCED = replace(OWNER.link, is_sending=False, ownership=Ownership(role=Role.OWNER, epoch="f", claim="e"))
+ARRIVING = replace(STANDBY, link=replace(STANDBY.link, ownership=Ownership(role=Role.ARRIVING)))
 RELEASED = replace(STANDBY.link, ownership=Ownership(role=Role.RELEASED))
 
 
@@ -58,11 +59,15 @@ RELEASED = replace(STANDBY.link, ownership=Ownership(role=Role.RELEASED))
         (OWNER, {"peer": {"rehearsal_error": "no boot"}}, "incomplete!"),
         (OWNER, {"sent": {"repaired": NOW - 1}}, "repaired"),
         (OWNER, {"sent": {"repaired": NOW - REPAIR_SECONDS}}, ""),
+        (OWNER, {"peer": {"rewound": NOW - 9}}, "rewound"),
+        (STANDBY, {"standby": {"rewound": NOW - 9}}, "rewound"),
         (OWNER, {"link": FORCED}, "unprotected"),
         (OWNER, {"link": replace(OWNER.link, is_sending=False), "copy_time": None}, ""),
         (OWNER, {"link": replace(OWNER.link, phase="halting")}, "moving"),
         (OWNER, {"link": replace(OWNER.link, phase="parked", problem="locked")}, "moving!"),
         (STANDBY, {}, ""),
+        (ARRIVING, {}, "moving"),
+        (ARRIVING, {"peer": {**STANDBY.peer, "is_offline": True}}, "moving!"),
         (STANDBY, {"peer": {**STANDBY.peer, "max_loss": 10}}, "late!"),
         (STANDBY, {"is_in_contact": False, "copy_time": NOW - 600}, "silent! late!"),
         (STANDBY, {"site": None}, "unprotected"),
@@ -90,3 +95,9 @@ def test_copy_of_a_failed_migration_is_not_advised_to_start():
     site = Site(name="migration-100", id="s", migration={"user": "mover@pve"})
     (problem,) = replace(STANDBY, site=site, peer={"role": GONE}).problems()
     assert "--force" not in problem.text
+
+
+def test_new_node_of_a_guest_does_not_deny_its_standby_while_the_link_is_down():
+    link = replace(OWNER.link, has_copy=True)
+    state = replace(OWNER, link=link, sent={}, peer={}, copy_time=None, is_in_contact=False)
+    assert "age is unknown until" in state.problems()[-1].text

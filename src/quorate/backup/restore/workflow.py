@@ -8,6 +8,7 @@ from quorate.backup.errors import BackupError
 from quorate.backup.interface import Backup
 from quorate.backup.restore.identity import restore_identity
 from quorate.backup.restore.interface import Authority, GuestType, RestoreOptions
+from quorate.cfs.sites.rewinds import rewinding
 from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
 from quorate.node.host import Host
@@ -25,7 +26,7 @@ def restore_guest(
     """
     check_live(kind, archive, options)
     steps = guest_type(kind)
-    with guest_lock(host, vmid, REPLICATION_TIMEOUT):
+    with guest_lock(host, vmid, REPLICATION_TIMEOUT), rewinding(host.cfs, vmid):
         is_template = steps.restore(host, vmid, archive, options, authority)
     if options.isolate is None:
         restore_identity(host, vmid, archive, options, authority)

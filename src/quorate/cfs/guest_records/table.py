@@ -81,6 +81,7 @@ RECORDS: Final = (
     REPLICA_MARKS := Row("replica-marks/{vmid}.*"),
     REVIVED := Row("revived/{vmid}.{node}"),
     SITE_LINKS := Row("sites/guests/{vmid}.json"),
+    SITE_REWINDS := Row("sites/rewinds/{vmid}"),
     WRITE_TOKEN := Row("sites/writers/{vmid}"),
     Row("/var/lib/pve-manager/backup-bitmaps/{vmid}.json"),
     Row("/var/lib/pve-manager/expiring-volumes/*-{vmid}-*", Fate.KEEP),

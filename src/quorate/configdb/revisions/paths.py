@@ -10,7 +10,7 @@ _MACHINE_STATE: Final = r"""
       | backup-(?:owners|postponed) | cloud-init | confinement/(?:images|nodes) | loose-volumes | pool-usage
       | live-restores
       | recovery | detached-disks | former-pools | replica-(?:losses|marks) | revived
-      | sites/(?:guests|points|writers) | storage-identity
+      | sites/(?:guests|points|rewinds|writers) | storage-identity
       | nodes/[^/]+/(?:replicas|left-disks|left-snapshots|released-volumes|restoring|storage-identity) )/.*
     | backup-status/(?![0-9]+\.origin$).*
     | ha/(?:manager_status|crm_commands|disarmed-for-rename)

@@ -63,5 +63,6 @@ def _kind_of(problem: Problem) -> Kind | None:
         "incomplete": (Kind.SITE_STANDBY_UNUSABLE, Kind.SITE_NICS_DISCONNECTED),
         "unfiltered": (Kind.SITE_FIREWALL_MISSING, Kind.SITE_FIREWALL_MISSING),
         "repaired": (Kind.SITE_STANDBY_REPAIRED, Kind.SITE_STANDBY_REPAIRED),
+        "rewound": (Kind.SITE_NEWER_POINT, Kind.SITE_NEWER_POINT),
     }[problem.code]
     return if_error if problem.is_error else otherwise

@@ -147,6 +147,7 @@ class Kind(Enum):
     SITE_RUN_FAILED = (_WARNING, "sending a guest to its site has failed")
     SITE_NOT_SENT = (_WARNING, "a guest's standby is no longer updated")
     SITE_NICS_DISCONNECTED = (_WARNING, "a standby would start without its network")
+    SITE_NEWER_POINT = (_WARNING, "a recovery point may have writes that its guest has lost")
     SITE_STANDBY_REPAIRED = (_WARNING, "a standby differed from its guest for no known reason")
     REPLICATION_FAILING = (_WARNING, "a replication job fails")
     REPLICA_OUTDATED = (_WARNING, "a replica is behind its schedule")

@@ -43,7 +43,9 @@ def site_answer(guest: GuestState) -> Answer:
         return unknown(problems[0].text)
     oldest, rehearsed = peer.get("oldest_point") or None, peer.get("rehearsed") or None
     dropped = peer.get("dropped", [])
-    if guest.loss is None or guest.peer.get("role") == GONE:
+    if guest.loss is None and guest.link.has_copy and not peer:
+        parts = [f"{guest.site_label} has a copy of unknown age"]
+    elif guest.loss is None or guest.peer.get("role") == GONE:
         parts = [f"{guest.site_label} has no known copy"]
     else:
         parts = [

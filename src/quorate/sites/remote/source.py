@@ -44,6 +44,7 @@ from quorate.sites.link.endpoint import key_digest
 from quorate.sites.live.offer import owner_blockers, standby_blockers
 from quorate.sites.remote import ending, filtering
 from quorate.sites.sending.selection import select_disks
+from quorate.sites.standby.privileges import has_id_map
 from quorate.sites.takeover import MOVE_SECONDS
 from quorate.storage.storages import Storages
 
@@ -153,6 +154,8 @@ class Migration:
         for entry in (each for each in entries(values) if each.is_attached and each.key not in sent):
             if not entry.volume.startswith("/"):
                 yield f"'{entry.key}' would stay behind: remove its option replicate=0, or detach it"
+        if has_id_map(description.dropped):
+            yield "its 'lxc.idmap' lines would stay behind, so its files would get other owners: use a backup"
         if not guest.is_stopped() and not self._request.may_run:
             option = "--online" if self._moves_live else "--restart"
             yield f"guest {vmid} is running: use {option}"

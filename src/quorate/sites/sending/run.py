@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.dataclass import dataclass
 from quorate.base.throttle import ProgressTimer
-from quorate.cfs.sites import store as records
+from quorate.cfs.sites import rewinds, store as records
 from quorate.cfs.sites.flushing import flush
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
@@ -148,12 +148,14 @@ class _Run:
         self._slice, self._progress = verified_slice, progress
         self._timer = ProgressTimer(PROGRESS_SECONDS, self._host.clock)
         link, self._time, self._repaired, self._freezes = prepared.link, 0.0, 0, list[float]()
+        self._rewind = rewinds.read_rewind(self._host.cfs, guest.vmid)
         opening = {
             "link": link.id,
             "epoch": link.ownership.epoch,
             "report": messages.encode(ownership.report(link.ownership)),
             "guest": prepared.description.to_json(),
             "live": prepared.live is not None,
+            **({"rewind": self._rewind} if self._rewind else {}),
         }
         numbers = {link.volumes()[number]: number for number in prepared.description.disks}
         self._target = SiteTarget(connection, opening, numbers)
@@ -163,6 +165,8 @@ class _Run:
         host, guest, state = self._host, self._guest, new_state(JOB)
         origins = KINDS[guest.kind].origins(host, guest.vmid)
         sender.replicate(self, self._blocks, state, log=self._log, origins=origins)
+        if self._rewind:
+            rewinds.forget_rewind(host.cfs, guest.vmid)
         if not (link := self._prepared.link).has_copy:
             records.change_link(host.cfs, guest.vmid, link.id, lambda old: replace(old, has_copy=True))
         return Sent(

@@ -34,7 +34,8 @@ from quorate.sites.service.link_index import find_links
 from quorate.sites.service.upkeep import standby_entry
 from quorate.sites.settling import settle
 from quorate.sites.standby.creation import create_standby
-from quorate.sites.standby.run import IncomingRun, refuse_privileged
+from quorate.sites.standby.privileges import check_privileged
+from quorate.sites.standby.run import IncomingRun
 from quorate.sites.standby.storage import choose_node
 
 EXCHANGE_SILENCE: Final = 120.0
@@ -113,6 +114,7 @@ class _Session:
             link_id, epoch = messages.token(fields["link"]), messages.token(fields["epoch"])
             state, report = messages.state(fields["state"]), messages.parse_report(fields["report"])
             description = accept(fields["guest"])
+            rewind = messages.token(fields["rewind"]) if "rewind" in fields else ""
         if site.migration and (link_id, nics_of(description.options)) != (
             site.id,
             site.migration.get("nics"),
@@ -142,7 +144,8 @@ class _Session:
             lambda copy: self._board.post("standbys", {link_id: standby_entry(host, link_id, copy)}),
             self._connection,
         )
-        run.receive(epoch, state, description, self._next_request, is_live=fields.get("live") is True)
+        is_live = fields.get("live") is True
+        run.receive(epoch, state, description, self._next_request, is_live=is_live, rewind=rewind)
         self._send({"committed": True})
 
     def _migrate(self, fields: Mapping[str, Any]) -> None:
@@ -168,8 +171,8 @@ class _Session:
             raise SiteError("the guest's copy was destroyed there")
         if not is_complete:
             raise SiteError("one of its records of guests is damaged: see 'pvesr site status' there")
-        if description.is_privileged and not self._site.allows_privileged:
-            raise refuse_privileged(self._site)
+        if description.is_privileged:
+            check_privileged(self._site, None, {})
         return self._host.node if self._is_relayed else choose_node(self._host, self._site, description)
 
     def _next_request(

@@ -13,6 +13,7 @@ from quorate.config.sites.ownership import Role
 from quorate.config.sites.records import STANDBY_LOCK, Link
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.recent_losses import SHOWN_SECONDS
 from quorate.guests.core.sites.runs import excluding_site_runs
 from quorate.guests.core.start_check import Purpose
 from quorate.guests.core.volumes.deletion import all_references
@@ -32,6 +33,7 @@ from quorate.sites.service.board import Board
 from quorate.sites.standby import copy as copies, points, rehearsal
 from quorate.sites.standby.copy import Copy
 from quorate.sites.standby.point_records import read_points, recorded_links, usable_points, write_points
+from quorate.sites.standby.privileges import has_id_map
 from quorate.storage.replicas.survey import Survey
 from quorate.storage.storages import Storages
 
@@ -74,7 +76,8 @@ def run_upkeep(host: Host, board: Board, *, checks_starts: bool) -> None:
 
 def standby_entry(host: Host, link_id: str, copy: Copy) -> dict[str, object]:
     """Return the entry in `NodeStatus.standbys` for intact disks. Raises CfsError."""
-    times = [point.time for point in usable_points(host.cfs, link_id)]
+    found, recent = usable_points(host.cfs, link_id), host.clock.now() - SHOWN_SECONDS
+    times = [point.time for point in found]
     return {
         "state": copy.state,
         "time": copy.time,
@@ -82,6 +85,7 @@ def standby_entry(host: Host, link_id: str, copy: Copy) -> dict[str, object]:
         "was_running": copy.description.is_running,
         "points": len(times),
         "oldest_point": min(times, default=0),
+        "rewound": max((each.time for each in found if each.rewind and each.taken > recent), default=0),
     }
 
 
@@ -104,7 +108,8 @@ def _check_standby(board: Board, config: ConfigStore, survey: Survey, link: Link
         return
     site, values = records.site_of(host.cfs, link), config.read().current.values
     is_mapped = site is not None and site.target_bridge and any(key.startswith("net") for key in values)
-    if values.get("lock") != STANDBY_LOCK or is_mapped or copy.description.is_filtered:
+    has_local_needs = is_mapped or copy.description.is_filtered or has_id_map(copy.description.dropped)
+    if values.get("lock") != STANDBY_LOCK or has_local_needs:
         copies.adopt(config, link, copy)
     try:
         store = survey.store(config.vmid)

@@ -23,7 +23,9 @@ from quorate.guests.migration.disks import DEFAULT, parse_map
 from quorate.sites.description import Description
 from quorate.sites.errors import SiteError
 from quorate.sites.filtering import find_gap
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.standby.config import apply_disks, apply_options, disconnected_nics
+from quorate.sites.standby.privileges import has_id_map
 from quorate.storage.replicas.paths import durable_directory
 from quorate.storage.replicas.record import Entry
 from quorate.storage.replicas.store import Store
@@ -87,9 +89,10 @@ def adopt(config: ConfigStore, link: Link, copy: Copy) -> Link:
         host.cfs.make_directory("firewall")
         host.cfs.write(path, encode(description.firewall)) if description.firewall else host.cfs.remove(path)
     keys = {n: [disk.key, copy.volumes[n], disk.size] for n, disk in description.disks.items()}
+    has_own_map = has_id_map(KINDS[description.kind].further_dropped(file.current))
     dropped = [
         *(find_gap(host, description.firewall) if description.is_filtered else ()),
-        *description.dropped,
+        *(key for key in description.dropped if not (has_id_map([key]) and has_own_map)),
         *disconnected_nics(file.current.values, description.options),
     ]
 

@@ -12,13 +12,16 @@ from quorate.base.units import render_bytes
 from quorate.cfs.sites import store as records
 from quorate.cfs.sites.flushing import flush
 from quorate.config.sites.records import Link
+from quorate.guests.core.config.reader import ConfigReader
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.node.host import Host
 from quorate.sites.errors import SiteError
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.point_records import Point, usable_points
+from quorate.sites.standby.privileges import check_privileged
 from quorate.storage.driver import Feature
 from quorate.storage.location import File, block_node
 from quorate.storage.names import StorageError
@@ -41,6 +44,15 @@ def find_point(host: Host, vmid: int, link: Link, time: int) -> Point:
     if earlier := [point for point in found if point.time <= time]:
         return earlier[-1]
     raise SiteError(f"guest {vmid} has no recovery point that old: see 'pvesr site status {vmid}'")
+
+
+def check_consent(host: Host, vmid: int, link: Link, time: int | None) -> None:
+    """Refuse to boot a privileged standby, or its point of ``time``, once the consent is withdrawn."""
+    guest = host.cfs.guests_fresh()[vmid]
+    conf = ConfigReader(host, vmid, guest.kind).read(guest.node).current.values
+    options = conf if time is None else find_point(host, vmid, link, time).copy.description.options
+    if KINDS[guest.kind].is_privileged(options):
+        check_privileged(records.site_of(host.cfs, link), link, conf)
 
 
 def return_to_point(guest: Guest, link: Link) -> Link:

@@ -31,6 +31,8 @@ class Point:
     is_temporary: bool = False
     """It exists only for a rehearsal."""
     held_until: int = 0
+    rewind: str = ""
+    """The ID of the guest's return to older data, which it precedes. The retention leaves it alone."""
 
     @property
     def time(self) -> int:
@@ -85,7 +87,7 @@ def recorded_links(cfs: Cfs) -> list[str]:
     return sorted(path.stem for path in cfs.root.glob(f"{DIRECTORY}/*.json"))
 
 
-_PLAIN: Final = ("taken", "node", "duplicates", "is_complete", "is_temporary", "held_until")
+_PLAIN: Final = ("taken", "node", "duplicates", "is_complete", "is_temporary", "held_until", "rewind")
 
 
 def _parse(values: Any) -> Points:
@@ -93,6 +95,6 @@ def _parse(values: Any) -> Points:
 
     def parse_point(entry: Any) -> Point:
         copy = {**entry["copy"], "description": stored["descriptions"][entry["copy"]["description"]]}
-        return Point(copy=Copy.from_json(copy), **{name: entry[name] for name in _PLAIN})
+        return Point(copy=Copy.from_json(copy), **{name: entry[name] for name in _PLAIN if name in entry})
 
     return Points(int(stored["vmid"]), str(stored["guest"]), tuple(map(parse_point, stored["points"])))

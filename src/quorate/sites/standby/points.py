@@ -33,13 +33,18 @@ COPIED_KEEP: Final = "keep-daily=2"
 """The default where each point is a full copy of a file."""
 HOUR: Final = 3600
 DAY: Final = 24 * HOUR
+REWIND_SECONDS: Final = 14 * DAY
+MAX_REWINDS: Final = 3
+"""Points from before a rewind are kept this long, and so many: the other site decides when one is taken."""
 _PROBE_SIZE: Final = 1 << 20
 
 
 def take_if_due(guest: Guest, site: Site, link_id: str, copy: Copy) -> None:
     """Keep the disks' state before a run changes it, unless there is a recent point; then prune."""
     host = guest.config.host
-    now, earlier = int(host.clock.now()), _read(guest, link_id).usable()
+    now = int(host.clock.now())
+    delete(guest, link_id, lambda point: bool(point.rewind) and now - point.taken > REWIND_SECONDS)
+    earlier = _regular(guest, link_id)
     if earlier and (earlier[-1].copy.state == copy.state or 0 <= now - earlier[-1].taken < HOUR):
         return
     if (retention := retention_for(Storages(host), site, copy)) is None:
@@ -48,14 +53,24 @@ def take_if_due(guest: Guest, site: Site, link_id: str, copy: Copy) -> None:
     if earlier and not is_hourly and 0 <= now - earlier[-1].taken < DAY:
         return
     take(guest, link_id, copy)
-    times = {
-        str(each.taken): datetime.fromtimestamp(each.taken, UTC) for each in _read(guest, link_id).usable()
-    }
+    times = {str(each.taken): datetime.fromtimestamp(each.taken, UTC) for each in _regular(guest, link_id)}
     kept = retention.kept(times)
-    delete(guest, link_id, lambda point: str(point.taken) not in kept)
+    delete(guest, link_id, lambda point: not point.rewind and str(point.taken) not in kept)
 
 
-def take(guest: Guest, link_id: str, copy: Copy, *, held_until: int = 0) -> Point:
+def take_before_rewind(guest: Guest, site: Site, link_id: str, copy: Copy, rewind: str) -> None:
+    """Keep what may be the only copy of the guest's last writes, also where a point costs a whole disk."""
+    earlier = [point for point in _read(guest, link_id).usable() if point.rewind]
+    if any(point.rewind == rewind or point.copy.state == copy.state for point in earlier):
+        return
+    if site.keep and retention_for(Storages(guest.config.host), site, copy) is None:
+        return
+    take(guest, link_id, copy, rewind=rewind)
+    surplus = {point.taken for point in earlier[::-1][MAX_REWINDS - 1 :]}
+    delete(guest, link_id, lambda point: point.taken in surplus)
+
+
+def take(guest: Guest, link_id: str, copy: Copy, *, held_until: int = 0, rewind: str = "") -> Point:
     """With ``held_until``, the point is deleted after that time, and does not count for the retention."""
     host, storages = guest.config.host, Storages(guest.config.host)
     delete(guest, link_id, lambda point: not point.is_complete)
@@ -79,6 +94,7 @@ def take(guest: Guest, link_id: str, copy: Copy, *, held_until: int = 0) -> Poin
         duplicates=duplicates,
         is_temporary=bool(held_until),
         held_until=held_until,
+        rewind=rewind,
     )
     write_points(host.cfs, link_id, replace(known, points=(*known.points, point)))
     for number, volid in copy.volumes.items():
@@ -166,6 +182,10 @@ def _has_reflinks(location: File) -> bool:
         probe.clone_from(image, _PROBE_SIZE)
         return True
     return False
+
+
+def _regular(guest: Guest, link_id: str) -> list[Point]:
+    return [point for point in _read(guest, link_id).usable() if not point.rewind]
 
 
 def _read(guest: Guest, link_id: str) -> Points:

@@ -36,7 +36,7 @@ from quorate.schema.properties import properties
 from quorate.sites.errors import FAILURES, SiteError, one_line
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import apply_disks, apply_options
-from quorate.sites.standby.point_data import clone_disk, find_point
+from quorate.sites.standby.point_data import check_consent, clone_disk, find_point
 from quorate.sites.standby.point_records import Point, read_points
 from quorate.sites.start_order import start_groups
 from quorate.storage.storages import Storages
@@ -86,6 +86,7 @@ def check(host: Host, request: Request) -> dict[int, Link]:
             raise SiteError(f"the first copy of guest {vmid} is not complete: see 'pvesr site status {vmid}'")
         if request.point is not None:
             find_point(host, vmid, link, request.point)
+        check_consent(host, vmid, link, request.point)
         links[vmid] = link
     options = (link.described.get("options", {}) for link in links.values())
     needed = sum(

@@ -10,10 +10,8 @@ from typing import Any
 
 from quorate.cfs.sites import store as records
 from quorate.cfs.sites.flushing import flush
-from quorate.config.guest import is_true
 from quorate.config.sites import ownership
 from quorate.config.sites.records import Link, Site
-from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.pool_limits.admission import admission, admit_edit
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes
@@ -31,6 +29,7 @@ from quorate.sites.live import arrival
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import apply_options
 from quorate.sites.standby.copy import Copy
+from quorate.sites.standby.privileges import check_privileged
 from quorate.sites.standby.requests import Requests
 from quorate.sites.standby.storage import free_unneeded, provide_volumes
 from quorate.storage.room import require_room_for_writes
@@ -56,13 +55,20 @@ class IncomingRun:
         self._is_live = False
 
     def receive(
-        self, epoch: str, state: str, description: Description, exchange: Exchange, *, is_live: bool
+        self,
+        epoch: str,
+        state: str,
+        description: Description,
+        exchange: Exchange,
+        *,
+        is_live: bool,
+        rewind: str,
     ) -> None:
-        """``is_live``: see `sending.run.Live`."""
+        """``is_live``: see `sending.run.Live`. ``rewind``: see `cfs.sites.rewinds`."""
         host, vmid, self._is_live = self._host, self._guest.vmid, is_live
         with excluding_site_runs(host, vmid), ExitStack() as stack:
             clock = self._connection.channel.clock = interruptible(host, vmid)
-            current = self._prepare(description)
+            current = self._prepare(description, rewind)
             volumes = {number: self._link.volumes()[number] for number in description.disks}
             check_replicas_unattached(host, volumes.values(), vmid)
             if self._container:
@@ -91,7 +97,7 @@ class IncomingRun:
             copies.adopt(self._config, self._link, coming)
             self._announce(coming)
 
-    def _prepare(self, description: Description) -> Copy | None:
+    def _prepare(self, description: Description, rewind: str) -> Copy | None:
         """Check the guest, keep its present state, and give it the volumes; return that state."""
         host, guest, config = self._host, self._guest, self._config
         if not (self._link.is_live and self._link.ownership.role is ownership.Role.ARRIVING):
@@ -101,6 +107,8 @@ class IncomingRun:
         self._check_consent(description)
         if current is not None and not self._is_live and self._is_intact(current):
             self._announce(current)
+            if rewind:
+                points.take_before_rewind(guest, self._site, self._link.id, current, rewind)
             points.take_if_due(guest, self._site, self._link.id, current)
         offered = {volid for number, volid in self._link.volumes().items() if number in description.disks}
         if current is not None and not self._is_live:
@@ -158,22 +166,5 @@ class IncomingRun:
     def _check_consent(self, description: Description) -> None:
         if description.kind != self._guest.kind:
             raise SiteError("the guest has another type there")
-        if (
-            description.is_privileged
-            and not self._site.allows_privileged
-            and not _was_privileged(self._config)
-        ):
-            raise refuse_privileged(self._site)
-
-
-def refuse_privileged(site: Site) -> SiteError:
-    return SiteError(
-        "a privileged container could take over its node: to accept such containers, run"
-        f" 'pvesr site set {site.name} --privileged 1' at the standby's site"
-    )
-
-
-def _was_privileged(config: ConfigStore) -> bool:
-    """A container may return to the site on which it was privileged."""
-    values = config.read().current.values
-    return "rootfs" in values and not is_true(values.get("unprivileged"))
+        if description.is_privileged:
+            check_privileged(self._site, self._link, self._config.read().current.values)

@@ -1,5 +1,6 @@
 """The operations of ``/cluster/sites`` on one cluster, and how the other operations treat a standby."""
 
+import json
 from dataclasses import replace
 from unittest.mock import MagicMock
 
@@ -32,6 +33,7 @@ from quorate.recovery.node.planner import Request
 from quorate.schema import ApiError
 from quorate.sites import owner_check, pairing, takeover
 from quorate.sites.description import Description, Disk
+from quorate.sites.errors import SiteError
 from quorate.sites.invitation import Invitation, parse_invitation
 from quorate.sites.sending.run import describe_guest
 from quorate.sites.standby.copy import Copy, adopt
@@ -131,6 +133,30 @@ def test_owner_says_what_would_keep_its_guest(host, config, is_live, reason):
     pair(host, SENT, config)
     reasons = owner_check.respond(host, {100: SENT}, {LINK: is_live})["reasons"]
     assert reason in reasons[LINK] if reason else not reasons
+
+
+def test_node_that_has_just_failed_neither_gives_nor_takes_a_guest(client, host):
+    pair(host, RECEIVED)
+    members = json.loads(host.cfs.read(".members"))
+    members["nodelist"]["n1"]["online"] = 0
+    client.run(f"WRITE /etc/pve/.members {json.dumps(members)}")
+    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100], force=True, is_named=False)).blockers
+    assert "which is offline" in blocker
+    assert "node is offline" in owner_check.respond(host, {100: SENT}, {LINK: False})["reasons"][LINK]
+
+
+def test_forced_takeover_of_all_leaves_out_what_it_cannot_take(host, monkeypatch):
+    pair(host, RECEIVED)
+    host.cfs.write("nodes/n1/qemu-server/101.conf", b"lock: standby\n")
+    store.write_link(host.cfs, 101, replace(RECEIVED, id="c" * 32, has_copy=False))
+    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
+    monkeypatch.setattr(takeover, "_await", lambda *_: {})
+    request = takeover.Request(vmids=[100, 101], force=True, is_named=False)
+    assert takeover.plan(host, replace(request, is_named=True)).blockers
+    assert not takeover.plan(host, request).blockers
+    with pytest.raises(SiteError, match="guest 101 has failed: the first copy"):
+        takeover.take_over(host, request)
+    assert [store.read_link(host.cfs, vmid).ownership.role for vmid in (100, 101)] == ["owner", "standby"]
 
 
 def test_plan_of_a_move_asks_the_owner_unless_it_is_forced(host, monkeypatch):

@@ -60,6 +60,7 @@ def write_records(host, vmid=400):
     touch(cfs.root / f"detached-disks/{vmid}.json")
     touch(cfs.root / f"revived/{vmid}.n2")
     touch(cfs.root / f"sites/writers/{vmid}")
+    touch(cfs.root / f"sites/rewinds/{vmid}")
     store.write_link(cfs, vmid, SENT)
     touch(cfs.root / f"nodes/n2/restoring/{vmid}")
     touch(host.settings.at(f"/var/log/pve/lxc/{vmid}.log"))

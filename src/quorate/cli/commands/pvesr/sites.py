@@ -124,7 +124,7 @@ def _print(found: Params, *, in_detail: bool) -> None:
         print(row("Guest", "Node", "Site", "Role", "Behind", "Points", "State"))
     for guest in found["guests"]:
         behind, points = age_text(guest["loss"]) if "loss" in guest else "-", len(guest.get("points", ()))
-        points = guest.get("peer-points", points) if guest.get("sending") else points
+        points = guest.get("peer-points", "-") if guest.get("sending") else points
         state = "not sent" if guest["state"] == "none" else guest["state"].upper()
         print(row(guest["vmid"], guest["node"], guest.get("site", "-"), guest["role"], behind, points, state))
         for text in guest["problems"]:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.units import age_text
 from quorate.cfs.listings import Guest
+from quorate.cfs.sites.rewinds import note_rewind
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.core.config.sizes import parse_size, size_text
 from quorate.guests.core.config.store import ConfigStore
@@ -79,6 +80,7 @@ def fit_to_replica(
     assert file.vmid is not None
     if target in unrecorded_targets(host.cfs, file.vmid, source):
         notes = [f"the replica on node '{target}' is of unknown age: all writes since its last run are lost"]
+        note_rewind(host.cfs, file.vmid)
         record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
         return notes
     replica = next((each for each in replicas_of(host.cfs, file.vmid) if each.node == target), None)
@@ -93,6 +95,7 @@ def fit_to_replica(
         left = [(entry.volume, name) for name in lost for entry in entries(file[name].values)]
         record_left(host.cfs, file.vmid, source, left)
     if len(notes) > 1 or risk.loss:
+        note_rewind(host.cfs, file.vmid)
         record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
         record_left_disks(host.cfs, file.vmid, source, disks, host.clock.now())
     write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)
