@@ -106,7 +106,8 @@ class GuestState:
             limit = f", for at most {age_text(self.link.wait)}" if self.link.wait > 0 else ""
             yield Problem("waiting", True, f"it does not start until {site} responds{limit}; {override}")
         if not self.link.is_sending:
-            if self.site is not None and self.link.ownership.claim and not self.link.ownership.is_disclosed:
+            was_taken = self.link.ownership.claim and not self.link.ownership.is_disclosed
+            if self.site is not None and was_taken and not self.is_conflict:
                 advice = f"ha-manager protect {vmid} --site {self.site.name}"
                 yield Problem(
                     "unprotected", False, f"it was taken over, and is not sent back: run '{advice}'"

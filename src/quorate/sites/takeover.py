@@ -93,7 +93,7 @@ def take_over(host: Host, request: Request) -> None:
     for number, group in enumerate(groups, 1):
         try:
             for vmid in group:
-                _begin(host, request, guests[vmid], is_true(options[vmid].get("onboot")))
+                _begin(host, request, guests[vmid])
             failed |= _await(host, {vmid: guests[vmid].link for vmid in group})
         finally:
             for vmid in group:
@@ -222,12 +222,20 @@ def _effects(host: Host, request: Request, guest: GuestState) -> list[Effect]:
     else:
         ago = age_text(max(0.0, host.clock.now() - moment))
         loss = f"Guest {vmid} continues from {time_text(moment)} ({ago} ago), without any later write."
-    fate = "is stopped there as soon as the sites have contact"  # a link that has just failed still looks up
-    return [
-        Effect(Kind.DELETE, subject, loss, vmid),
-        Effect(Kind.STOP, subject, f"If guest {vmid} runs at {site}, it {fate}.", vmid),
-        *notes,
-    ]
+    if link.ownership.role is Role.DEPOSED:
+        text = f"Guest {vmid} was taken over by {site}: it runs at both, until you resign it at one."
+        fate = Effect(Kind.BREAK, subject, text, vmid)
+    else:  # a link that has just failed still looks up
+        text = f"If guest {vmid} runs at {site}, it is stopped there as soon as the sites have contact."
+        fate = Effect(Kind.STOP, subject, text, vmid)
+    start = f"guest {vmid} {'is started' if _starts(host, request, guest) else 'stays stopped'} here"
+    return [Effect(Kind.DELETE, subject, loss, vmid), fate, note(start, vmid), *notes]
+
+
+def _starts(host: Host, request: Request, guest: GuestState) -> bool:
+    """Return whether a forced takeover starts the guest."""
+    was_running: bool = guest.standby.get("was_running", True)
+    return request.is_named or was_running or is_true(_options(host, guest).get("onboot"))
 
 
 def _start_blocker(host: Host, guest: GuestState) -> str:
@@ -244,7 +252,7 @@ def _config(host: Host, guest: GuestState) -> KeyValues:
     return ConfigReader(host, guest.vmid, guest.kind).read(guest.node).current
 
 
-def _begin(host: Host, request: Request, guest: GuestState, starts_at_boot: bool) -> None:
+def _begin(host: Host, request: Request, guest: GuestState) -> None:
     vmid = guest.vmid
     for effect in _effects(host, request, guest):
         host.out.line(effect.text)
@@ -257,13 +265,14 @@ def _begin(host: Host, request: Request, guest: GuestState, starts_at_boot: bool
         )
         return
     point = None if request.point is None else find_point(host, vmid, guest.link, request.point).taken
+    starts = _starts(host, request, guest)
 
     def forced(old: Link) -> Link:
         new = replace(
             old,
             ownership=ownership.force(old.ownership, secrets.token_hex(16)),
             is_sending=old.is_sending and not old.ownership.accepts_runs,
-            should_start=request.is_named or starts_at_boot or guest.standby.get("was_running", True),
+            should_start=starts,
             point=point or old.point * old.is_torn,
             is_live=old.is_live and old.ownership.role is Role.OWNER,
             problem="",

@@ -107,7 +107,7 @@ def test_managed_and_replicated_guest_moves_through_relays_and_gets_its_protecti
 
 
 def test_failover_to_an_older_replica_leaves_a_point_and_ha_waits_for_the_site(lab, allow_warnings):
-    allow_warnings(f"{NODE_FAILURE}|vm:102|qmstart:102")
+    allow_warnings(f"{NODE_FAILURE}|vm:102|qmstart:102|target node 'n3' is offline")
     n1, n2, n3, n4 = lab.nodes[:4]
     vm = SiteVM(lab.nodes, 102)
     vm.boot(n3, DISK)
@@ -119,10 +119,10 @@ def test_failover_to_an_older_replica_leaves_a_point_and_ha_waits_for_the_site(l
     vm.wait_until_sent(away, vm.acknowledged())
 
     sh(n4, "systemctl stop pve-sites")
+    for node in (n1, n2, n3):  # as after a power cut of the whole site
+        sh(node, "systemctl stop pve-sites; rm -r /run/pve-sites/cleared")
     state = away.read_file("/var/lib/pve-manager/replicas/102/site.json")
     n3.power_cut()
-    for node in (n1, n2):  # as after a power cut of the whole site
-        sh(node, "systemctl stop pve-sites; rm -r /run/pve-sites/cleared")
     for node in (n1, n2):
         sh(node, "systemctl start pve-sites")
     wait_for(

@@ -62,6 +62,7 @@ RELEASED = replace(STANDBY.link, ownership=Ownership(role=Role.RELEASED))
         (OWNER, {"peer": {"rewound": NOW - 9}}, "rewound"),
         (STANDBY, {"standby": {"rewound": NOW - 9}}, "rewound"),
         (OWNER, {"link": FORCED}, "unprotected"),
+        (OWNER, {"link": FORCED, "peer": {"is_conflict": True}}, "conflict!"),
         (OWNER, {"link": replace(OWNER.link, is_sending=False), "copy_time": None}, ""),
         (OWNER, {"link": replace(OWNER.link, phase="halting")}, "moving"),
         (OWNER, {"link": replace(OWNER.link, phase="parked", problem="locked")}, "moving!"),

@@ -14,6 +14,7 @@ from quorate.cfs.sites import store
 from quorate.cfs.state import ClusterState, State
 from quorate.cli.commands.pvesr.sites import site_commands
 from quorate.config.guest import GuestFile, path_of
+from quorate.config.sites.ownership import Ownership, Role
 from quorate.confighistory.edits import Edit
 from quorate.confighistory.guest_configs import apply_to_guest
 from quorate.guests.core.config.store import ConfigStore
@@ -157,6 +158,17 @@ def test_forced_takeover_of_all_leaves_out_what_it_cannot_take(host, monkeypatch
     with pytest.raises(SiteError, match="guest 101 has failed: the first copy"):
         takeover.take_over(host, request)
     assert [store.read_link(host.cfs, vmid).ownership.role for vmid in (100, 101)] == ["owner", "standby"]
+
+
+@pytest.mark.parametrize(
+    ("role", "fate"), [(Role.STANDBY, "is stopped there"), (Role.DEPOSED, "runs at both")]
+)
+def test_plan_of_a_forced_takeover_says_where_the_guest_runs(host, monkeypatch, role, fate):
+    pair(host, replace(RECEIVED, ownership=Ownership(role=role)))
+    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
+    texts = [each.text for each in takeover.plan(host, takeover.Request(vmids=[100], force=True)).effects]
+    assert fate in texts[1]
+    assert texts[2] == "Guest 100 is started here."
 
 
 def test_plan_of_a_move_asks_the_owner_unless_it_is_forced(host, monkeypatch):
