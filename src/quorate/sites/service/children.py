@@ -20,6 +20,8 @@ from quorate.sites.errors import FAILURES
 
 K = TypeVar("K", bound=Hashable)
 
+REPEAT_SECONDS: Final = 30.0
+"""Half of the time after which systemd kills."""
 _PR_SET_PDEATHSIG: Final = 1
 _log: Final = logging.getLogger(__name__)
 
@@ -49,7 +51,7 @@ class Children(Generic[K]):
 
         def main() -> None:
             libc.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
-            signal.signal(signal.SIGTERM, _stop)
+            unwind_on_sigterm()
             set_process_name(self._name)
             try:
                 os.write(result.fileno(), json.dumps(work()).encode())
@@ -74,7 +76,20 @@ class Children(Generic[K]):
                 yield key, json.loads(content) if content else None
 
 
-def _stop(_number: int, _frame: object) -> NoReturn:
-    """Unwind, so that a container is thawed and a view is closed. No handler of failures catches this."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    raise KeyboardInterrupt
+def unwind_on_sigterm() -> Callable[[], bool]:
+    """Raise KeyboardInterrupt at SIGTERM, so that a container is thawed and a view is closed.
+
+    Python drops an exception in a finalizer, and a failing clean-up replaces it with one that is handled.
+    So it is raised again after `REPEAT_SECONDS`, and the result tells whether the signal has come.
+    """
+    received = list[int]()
+
+    def stop(number: int, _frame: object) -> NoReturn:
+        received.append(number)
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        signal.signal(signal.SIGALRM, stop)
+        signal.setitimer(signal.ITIMER_REAL, REPEAT_SECONDS)
+        raise KeyboardInterrupt
+
+    signal.signal(signal.SIGTERM, stop)
+    return lambda: bool(received)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import socket
 from collections import Counter
 from collections.abc import Mapping
@@ -28,7 +27,7 @@ from quorate.sites.errors import FAILURES
 from quorate.sites.link.sockets import LINK_UID, listen_at, session_socket
 from quorate.sites.service import session
 from quorate.sites.service.board import Board
-from quorate.sites.service.children import Children, LogOutput
+from quorate.sites.service.children import Children, LogOutput, unwind_on_sigterm
 from quorate.sites.service.link_keeper import LinkKeeper
 from quorate.sites.service.messenger import keep_exchanging
 from quorate.sites.service.records import Records
@@ -55,7 +54,7 @@ _SCHEDULER: Final = ""
 def serve(settings: Settings) -> None:
     """Run until SIGTERM or SIGINT. Raises OSError."""
     import_types()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    is_stopping = unwind_on_sigterm()
     (runtime := settings.at(clearance.RUNTIME)).mkdir(exist_ok=True)
     (runtime / "started").touch()
     host = Host(settings=settings, out=LogOutput())
@@ -63,11 +62,10 @@ def serve(settings: Settings) -> None:
     with listen_at(session_socket(settings), owner=LINK_UID) as listener, listening(host.cfs) as wakeups:
         daemon = _Daemon(host, listener, wakeups)
         tell_ready()
-        try:
-            while True:
+        with suppress(KeyboardInterrupt):
+            while not is_stopping():
                 daemon.run_round()
-        except KeyboardInterrupt:
-            daemon.stop()
+        daemon.stop()
 
 
 class _Daemon:
