@@ -122,7 +122,8 @@ class Migration:
             self._check_again()
             self._follow(self._call("PUT", self._path, {}))
         finally:
-            has_left = self._end(site)
+            if not (has_left := self._end(site)):
+                host.out.line(f"guest {vmid} stays in this cluster")
         if not has_left:
             raise SiteError(f"the target reports success, but guest {vmid} has not left")
         host.out.line(f"guest {vmid} is now guest {self._request.target_vmid} at {self._request.host}")

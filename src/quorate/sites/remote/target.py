@@ -12,7 +12,7 @@ from quorate.guests.core.config.store import taken
 from quorate.guests.migration.disks import parse_map
 from quorate.node.host import Host
 from quorate.node.net.bridge_ports import BridgeError, bridge_mtu
-from quorate.sites import pairing, takeover
+from quorate.sites import pairing, takeover, takeover_plan
 from quorate.sites.common_storage import common_storages
 from quorate.sites.description import Description
 from quorate.sites.errors import SiteError
@@ -60,7 +60,11 @@ def accept(host: Host, vmid: int, site: Site, kind: str, key_digest: str) -> Non
 
 
 def take(host: Host, vmid: int) -> None:
-    request = takeover.Request(vmids=[vmid], online=True, is_named=False)
-    if not wait_until(lambda: not takeover.plan(host, request).blockers, REPORT_SECONDS, 0.5, host.clock):
-        raise SiteError(" ".join(takeover.plan(host, request).blockers) or "the copy is not ready: try again")
+    request = takeover_plan.Request(vmids=[vmid], online=True, is_named=False)
+    if not wait_until(
+        lambda: not takeover_plan.plan(host, request).blockers, REPORT_SECONDS, 0.5, host.clock
+    ):
+        raise SiteError(
+            " ".join(takeover_plan.plan(host, request).blockers) or "the copy is not ready: try again"
+        )
     takeover.take_over(host, request)

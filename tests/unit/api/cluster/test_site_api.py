@@ -32,7 +32,7 @@ from quorate.maintenance.shutdown.local_node import read_guests
 from quorate.recovery.node import workflow
 from quorate.recovery.node.planner import Request
 from quorate.schema import ApiError
-from quorate.sites import owner_check, pairing, takeover
+from quorate.sites import owner_check, pairing, takeover, takeover_plan
 from quorate.sites.description import Description, Disk
 from quorate.sites.errors import SiteError
 from quorate.sites.invitation import Invitation, parse_invitation
@@ -141,7 +141,9 @@ def test_node_that_has_just_failed_neither_gives_nor_takes_a_guest(client, host)
     members = json.loads(host.cfs.read(".members"))
     members["nodelist"]["n1"]["online"] = 0
     client.run(f"WRITE /etc/pve/.members {json.dumps(members)}")
-    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100], force=True, is_named=False)).blockers
+    (blocker,) = takeover_plan.plan(
+        host, takeover_plan.Request(vmids=[100], force=True, is_named=False)
+    ).blockers
     assert "which is offline" in blocker
     assert "node is offline" in owner_check.respond(host, {100: SENT}, {LINK: False})["reasons"][LINK]
 
@@ -150,11 +152,11 @@ def test_forced_takeover_of_all_leaves_out_what_it_cannot_take(host, monkeypatch
     pair(host, RECEIVED)
     host.cfs.write("nodes/n1/qemu-server/101.conf", b"lock: standby\n")
     store.write_link(host.cfs, 101, replace(RECEIVED, id="c" * 32, has_copy=False))
-    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
+    monkeypatch.setattr(takeover_plan, "_start_blocker", lambda *_: "")
     monkeypatch.setattr(takeover, "_await", lambda *_: {})
-    request = takeover.Request(vmids=[100, 101], force=True, is_named=False)
-    assert takeover.plan(host, replace(request, is_named=True)).blockers
-    assert not takeover.plan(host, request).blockers
+    request = takeover_plan.Request(vmids=[100, 101], force=True, is_named=False)
+    assert takeover_plan.plan(host, replace(request, is_named=True)).blockers
+    assert not takeover_plan.plan(host, request).blockers
     with pytest.raises(SiteError, match="guest 101 has failed: the first copy"):
         takeover.take_over(host, request)
     assert [store.read_link(host.cfs, vmid).ownership.role for vmid in (100, 101)] == ["owner", "standby"]
@@ -165,21 +167,23 @@ def test_forced_takeover_of_all_leaves_out_what_it_cannot_take(host, monkeypatch
 )
 def test_plan_of_a_forced_takeover_says_where_the_guest_runs(host, monkeypatch, role, fate):
     pair(host, replace(RECEIVED, ownership=Ownership(role=role)))
-    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
-    texts = [each.text for each in takeover.plan(host, takeover.Request(vmids=[100], force=True)).effects]
+    monkeypatch.setattr(takeover_plan, "_start_blocker", lambda *_: "")
+    texts = [
+        each.text for each in takeover_plan.plan(host, takeover_plan.Request(vmids=[100], force=True)).effects
+    ]
     assert fate in texts[1]
     assert texts[2] == "Guest 100 is started here."
 
 
 def test_plan_of_a_move_asks_the_owner_unless_it_is_forced(host, monkeypatch):
     pair(host, RECEIVED)
-    monkeypatch.setattr(takeover, "_start_blocker", lambda *_: "")
-    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100])).blockers
+    monkeypatch.setattr(takeover_plan, "_start_blocker", lambda *_: "")
+    (blocker,) = takeover_plan.plan(host, takeover_plan.Request(vmids=[100])).blockers
     assert "no connection to site 'berlin'" in blocker
     monkeypatch.setattr(owner_check, "ask", lambda *_: {LINK: "it is locked"})
-    (blocker,) = takeover.plan(host, takeover.Request(vmids=[100])).blockers
+    (blocker,) = takeover_plan.plan(host, takeover_plan.Request(vmids=[100])).blockers
     assert "would keep guest 100: it is locked" in blocker
-    assert not takeover.plan(host, takeover.Request(vmids=[100], force=True)).blockers
+    assert not takeover_plan.plan(host, takeover_plan.Request(vmids=[100], force=True)).blockers
 
 
 @pytest.mark.parametrize(

@@ -117,16 +117,16 @@ def _take_over(
     point: str | None = None,
     **values: bool,
 ) -> str:
-    from quorate.sites import takeover
+    from quorate.sites import takeover, takeover_plan
 
     host = host_of(ctx)
     if bool(vmids) == values.get("all", False) or (vmids and site):
         raise ApiError(400, VERIFICATION_FAILED, {"vmids": "name either guests, or 'all' and perhaps a site"})
     guests = permitted(ctx, vmids or _standbys(host, site), TAKING)
-    request = takeover.Request(
+    request = takeover_plan.Request(
         vmids=guests, force=force, online=online, point=moment(point), is_named=bool(vmids)
     )
-    unless_blocked(ctx, takeover.plan(host, request))
+    unless_blocked(ctx, takeover_plan.plan(host, request))
     record(ctx.settings, f"takes over {', '.join(map(str, guests))}{' by force' * force}", user=ctx.user)
     return str(
         start_worker(
