@@ -154,7 +154,7 @@ def test_standby_is_rehearsed_and_taken_over_instead_of_started(visitor):
     dialog = open_dialog(page, "Take over: Virtual machine 101")
     expect(dialog.get_by_role("list", name="Blockers")).to_contain_text("does not respond")
     expect(dialog.get_by_role("button", name="Take over", exact=True)).to_be_disabled()
-    dialog.get_by_role("checkbox").check()
+    dialog.get_by_role("checkbox", name="Do not wait for the other site").check()
     expect(dialog.get_by_role("list", name="Effects")).to_contain_text("10 min ago")
     fill(dialog, {"Recovery point": [str(POINT)]})
     expect(dialog.get_by_role("list", name="Effects")).to_contain_text("continues from 2023-11-1")
@@ -163,7 +163,7 @@ def test_standby_is_rehearsed_and_taken_over_instead_of_started(visitor):
 
     visitor.go("datacenter/sites")
     dialog = row_action(page, "berlin", "Take over all")
-    dialog.get_by_role("checkbox").check()
+    dialog.get_by_role("checkbox", name="Do not wait for the other site").check()
     start_task(dialog, "Take over")
     assert all(request.pop("confirm-plan") for request in takeovers)
     assert takeovers == [

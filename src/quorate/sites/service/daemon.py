@@ -149,7 +149,8 @@ class _Daemon:
             if vmid in before and before[vmid].is_sending and not link.is_sending and link.is_active:
                 self._untracked[vmid] = link
             if not link.ownership.may_run and (
-                vmid not in before or before[vmid].described != link.described
+                vmid not in before
+                or (before[vmid].described, before[vmid].phase) != (link.described, link.phase)
             ):
                 self._next_upkeep = self._next_check = now
         if sites != self._sites:

@@ -175,6 +175,11 @@ def test_plan_of_a_forced_takeover_says_where_the_guest_runs(host, monkeypatch, 
     assert texts[2] == "Guest 100 is started here."
 
 
+def test_takeover_of_all_ignores_the_copy_of_a_migration(api, host):
+    pair(host, replace(RECEIVED, site=LINK))
+    assert "no complete standby" in refusal(api, "POST", "/cluster/sites/takeover", all="1", force="1")
+
+
 def test_plan_of_a_move_asks_the_owner_unless_it_is_forced(host, monkeypatch):
     pair(host, RECEIVED)
     monkeypatch.setattr(takeover_plan, "_start_blocker", lambda *_: "")

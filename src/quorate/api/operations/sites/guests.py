@@ -150,12 +150,14 @@ def _standbys(host: Host, name: str | None) -> list[str]:
     from quorate.sites.pairing import require_site
 
     links = {
-        v: link for v, link in read_links(host.cfs)[0].items() if not link.ownership.may_run and link.has_copy
+        vmid: link
+        for vmid, link in read_links(host.cfs)[0].items()
+        if link.has_copy and not (link.ownership.may_run or link.is_migration)
     }
     if name is not None:
         links = {vmid: link for vmid, link in links.items() if link.site == require_site(host, name).id}
     elif len({link.site for link in links.values()}) > 1:
-        names = ", ".join(read_sites(host.cfs))
+        names = ", ".join(name for name, site in read_sites(host.cfs).items() if not site.migration)
         raise ApiError(
             400, VERIFICATION_FAILED, {"site": f"several sites have standbys here: name one of {names}"}
         )
