@@ -18,7 +18,7 @@ from quorate.guests.core.running_reports import to_value
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.storage import setup
-from quorate.storage.backends.ceph import rbd
+from quorate.storage.backends.ceph import rbd_storage
 from quorate.storage.backends.ceph.client import CephClient
 from quorate.storage.backends.ceph.keys import CephKeys
 from quorate.storage.backends.files import shares, write_probe
@@ -174,7 +174,7 @@ def test_rejected_password_is_not_stored(tmp_path):
 @pytest.mark.parametrize("change", [{"fsid": "b"}, {"pools": [{"pool": 2, "pool_name": "rbd"}]}])
 def test_other_ceph_pool_is_refused_until_it_is_accepted(tmp_path, monkeypatch, change):
     dump, calls = {"fsid": "a", "pools": [{"pool": 1, "pool_name": "rbd"}]}, []
-    monkeypatch.setattr(rbd, "require_tool", lambda *_: None)
+    monkeypatch.setattr(rbd_storage, "require_tool", lambda *_: None)
     monkeypatch.setattr(CephKeys, "publish_keyring", lambda _: None)
     monkeypatch.setattr(
         CephClient, "run", lambda *args, **_: calls.append(args) or Result(0, json.dumps(dump))
