@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 BOOT_SECTOR = bytes.fromhex("31c08ec0bb007cb80103b9020030f6cd13f4ebfd").ljust(510, b"\0") + b"\x55\xaa"
 """Writes itself to the next sector, which passes a rehearsal's boot check, and halts."""
 COPY = 999_900_000
+REHEARSAL_RECORD = "/var/lib/pve-manager/site-rehearsal.json"
 DESCRIBE = """
 cd /proc/$(lxc-info -n {vmid} -pH)/root/srv
 stat -c '%n %u:%g %a %h %s' samples/*; getfattr -hd -m - -e hex samples/*; cat samples/owned
@@ -159,6 +160,14 @@ def rehearsal(node, vmid, point):
         yield
         sh(node, f"kill -INT {pid}")
         lines.append(task.stdout.read())
+        wait_for(  # a task that needs more than 5 s to stop is killed, and its watcher finishes the cleanup
+            lambda: node.run(["test", "-e", REHEARSAL_RECORD], check=False).returncode,
+            timeout=120,
+            period=node.slowness,
+            slowness=node.slowness,
+            what="the rehearsal's cleanup",
+            seen=lambda: lines,
+        )
     assert "has booted" in "".join(lines), lines
     assert str(COPY) not in sh(node, "pvesm list main")
 
