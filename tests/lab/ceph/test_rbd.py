@@ -204,6 +204,30 @@ def test_export_by_object_map_equals_a_full_read(node, ceph, clean):
     )
 
 
+@pytest.mark.long
+def test_rollback_deletes_the_replication_snapshots_whose_changes_it_would_hide(node, ceph, clean):
+    """A rollback copies the snapshot's object map, in which the objects that it rewrites can be clean."""
+    use_storages(
+        node,
+        """
+        def write(byte):
+            argv = ["qemu-io", "-f", "raw", "-c", f"write -P {byte} 5M 4k", storages.path(volid)]
+            subprocess.run(argv, check=True)
+
+        driver, volume = storages.resolve_active(volid := storages.allocate("ext", 190, 16 << 20))
+        write(1)
+        for name in ("__replicate_early__", "user"):
+            storages.snapshot(volid, "create", name)
+        write(2)
+        for name in ("__replicate_late__", "later"):
+            storages.snapshot(volid, "create", name)
+        assert driver.changed_ranges(volume, "user", "__replicate_late__") == ((4 << 20, 8 << 20),)
+        storages.snapshot(volid, "roll back to", "user")
+        assert storages.snapshots(volid) == ["__replicate_early__", "user", "later"]
+        """,
+    )
+
+
 def test_blockdev_add_finds_the_key(node, ceph, clean):
     assert "virtual size: 1 MiB" in use_storages(node, OPEN_BLOCK_NODE.format(storage="ext")).stdout
 

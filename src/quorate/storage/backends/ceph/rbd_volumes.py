@@ -18,7 +18,7 @@ from quorate.storage.backends.ceph.allocation import measure_images
 from quorate.storage.backends.ceph.rbd_kernel import KernelImage
 from quorate.storage.backends.ceph.rbd_pool import BASE_SNAPSHOT, Snapshot
 from quorate.storage.backends.ceph.rbd_storage import RbdStorage
-from quorate.storage.driver import Feature, Volume, VolumeInfo
+from quorate.storage.driver import REPLICATION_PREFIX, Feature, Volume, VolumeInfo
 from quorate.storage.location import BlockDevice, Location, RbdImage
 from quorate.storage.names import (
     StorageError,
@@ -220,9 +220,14 @@ class RbdVolumes(RbdStorage):
                 self._check_no_clones(volume, name)
 
     def rollback(self, volume: VolumeName, name: str) -> None:
-        self._snapshot(volume, name)
+        """Deletes later replication snapshots: the object map would not show what has changed since them."""
+        target, snapshots = self._snapshot(volume, name), self._pool.snapshots(volume.file)
         spec = self._pool.spec(volume.file, name)
         with self._released(volume):
+            for later in snapshots[snapshots.index(target) + 1 :]:
+                if later.name.startswith(REPLICATION_PREFIX):
+                    self.host.out.line(f"removing replication snapshot '{self.volid(volume)}@{later.name}'")
+                    self._remove_snapshot(volume, later)
             self._pool.work("roll back", volume.file, "snap", "rollback", spec, report=self.host.out.line)
 
     # Templates
