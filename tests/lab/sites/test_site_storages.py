@@ -42,9 +42,10 @@ def add_btrfs(nodes):
 
 
 def add_zfs(nodes):
-    for node in nodes:  # lxc.service is masked in the lab
+    """The second pool is sparse, since it could not reserve the 8 GiB image of a dataset without a quota."""
+    for sparse, node in enumerate(nodes):  # lxc.service is masked in the lab
         sh(node, f"/usr/libexec/lxc/lxc-apparmor-load; modprobe zfs; zpool create tank {node.spare_disk}")
-        sh(node, "pvesm add zfspool main --pool tank --content images,rootdir")
+        sh(node, f"pvesm add zfspool main --pool tank --sparse {sparse} --content images,rootdir")
 
 
 def add_rbd(nodes):
