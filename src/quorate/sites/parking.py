@@ -121,6 +121,8 @@ def unpark(guest: Guest, link: Link) -> Link:
         elif copy is not None:
             link = copies.adopt(config, link, copy)  # the map of bridges may be new
         link = free_unneeded(host, config, store, link, points.needed_volumes(guest, link.id))
+        if received := copies.read_copy(config, link):
+            KINDS[guest.kind].prepare_copies(host, guest.vmid, received.volumes.values())
         with store.locked() as record:
             own = {volid: each for volid, each in record.volumes.items() if volid in link.volumes().values()}
             store.update({volid: replace(each, written=True) for volid, each in own.items() if each.complete})

@@ -14,6 +14,7 @@ from quorate.cfs.listings import Member, Members
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.recovery_notes import Note, Role, write_note
 from quorate.guests.lxc.disks import activation, file_systems, mounts, volumes
+from quorate.sites.kinds.table import KINDS
 from quorate.storage.storages import Storages
 from tests.real.containers.support_volumes import api as api, node as node, sh
 
@@ -156,6 +157,20 @@ def test_file_system_that_this_node_left_mounted_in_a_crash_mounts_without_the_w
         shutil.copy(node.at(IMAGE), node.at("/crashed"))
     node.at("/crashed").rename(node.at(IMAGE))
     assert file_systems.identify(node.at(IMAGE), "").last_user == socket.gethostname()
+    assert node.inside("cat file") == "data\n"
+    assert "waiting" not in capfd.readouterr().err
+
+
+def test_standby_on_shared_storage_does_not_wait_for_the_other_sites_mount(node, capfd, monkeypatch):
+    node.create(rootfs="disks:0.02")
+    config = node.host.cfs.read("storage.cfg")
+    node.host.cfs.write("storage.cfg", config.replace(b"path /disks\n", b"path /disks\n\tshared 1\n"))
+    with node.mounted() as root:
+        sh("echo data > file; sync -f file", root)
+        shutil.copy(node.at(IMAGE), node.at("/received"))
+    node.at("/received").rename(node.at(IMAGE))
+    monkeypatch.setattr(socket, "gethostname", lambda: "second-host")
+    KINDS["lxc"].prepare_copies(node.host, 100, node.volids("disks"))
     assert node.inside("cat file") == "data\n"
     assert "waiting" not in capfd.readouterr().err
 

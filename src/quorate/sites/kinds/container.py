@@ -12,6 +12,8 @@ from quorate.config.keyvalue import KeyValues
 from quorate.config.sites.records import JOB
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc.config import catalog, options
+from quorate.guests.lxc.disks.mount_sources import is_out_of_reach
+from quorate.guests.lxc.disks.snapshots import mark_unmounted
 from quorate.guests.replication.container.cuts import can_cut, tracked
 from quorate.guests.replication.container.origins import read_origins
 from quorate.guests.replication.container.source import ContainerSource, Cutting
@@ -84,6 +86,12 @@ class ContainerKind:
 
     def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
         return all(each.equals_tree(state) for each in recorded_images(host, vmid) if each.volid in volids)
+
+    def prepare_copies(self, host: Host, vmid: int, volids: Collection[str]) -> None:
+        """ext4 takes a copy of a mounted volume for one that the other site's node still has mounted."""
+        for volid in volids:
+            if not is_out_of_reach(host, volid):  # else the mount clears that mark
+                mark_unmounted(host, vmid, volid)
 
     def reclaim(self, config: ConfigStore) -> None:
         return_to_trees(config)

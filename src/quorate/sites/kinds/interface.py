@@ -75,6 +75,9 @@ class GuestKind(Protocol):
     def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
         """Return False if what such a volume stands for may have changed since it got the state."""
 
+    def prepare_copies(self, host: Host, vmid: int, volids: Collection[str]) -> None:
+        """Prepare volumes that were copied from the other site for their first use here. Repeatable."""
+
     def reclaim(self, config: ConfigStore) -> None:
         """When a guest returns, give it the volumes back for which those have stood. Repeatable."""
 

@@ -99,6 +99,9 @@ class VmKind:
     def are_current(self, host: Host, vmid: int, volids: Collection[str], state: str) -> bool:
         return True
 
+    def prepare_copies(self, host: Host, vmid: int, volids: Collection[str]) -> None:
+        """The guest recovers its own file systems."""
+
     def reclaim(self, config: ConfigStore) -> None:
         """See `provide`."""
 

@@ -34,6 +34,7 @@ from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.sites.errors import FAILURES, SiteError, one_line
+from quorate.sites.kinds.table import KINDS
 from quorate.sites.standby import copy as copies, points
 from quorate.sites.standby.config import apply_disks, apply_options
 from quorate.sites.standby.point_data import check_consent, clone_disk, find_point
@@ -194,6 +195,7 @@ class _Rehearsal:
             for number in description.disks:
                 volumes[number] = clone_disk(host, owner, point, number, vmid)
                 lifecycle.write_placeholder(config, lifecycle.RESTORE_TEST, volumes.values())
+            KINDS[description.kind].prepare_copies(host, vmid, volumes.values())
             storage = volumes[min(volumes)].partition(":")[0]
             cloud_init = Storages(host).volume_id(storage, vmid, f"vm-{vmid}-cloudinit", "raw")
             options = {key: self._isolated(key, value) for key, value in description.options.items()}

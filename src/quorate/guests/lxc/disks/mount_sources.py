@@ -86,6 +86,20 @@ def check_mountable(volume: VolumeName) -> None:
         )
 
 
+def is_out_of_reach(host: Host, volid: str | None) -> bool:
+    """Return whether no other node can reach a volume. A share or LUN may lack ``shared`` by mistake."""
+    if volid is None:
+        return False
+    storages = Storages(host)
+    storage = storages.storage(parse_volume_id(volid).storage)
+    if storage.shared:
+        return False
+    if isinstance(location := storages.location(volid), File):
+        argv = ["stat", "--file-system", "--format=%T", "--", str(location.path)]
+        return run_tool(argv, f"unable to examine '{location.path}'").stdout.strip() in _LOCAL_FILE_SYSTEMS
+    return traits_of(storage.kind).is_thin
+
+
 def _open(
     host: Host, vmid: int, point: MountPoint, ids: IdMap | None, snapshot: str | None, what: str
 ) -> Mount:
@@ -160,7 +174,7 @@ def _mount_device(
         options += _QUOTA
     is_protected = found.last_user is not None and not read_only and not activation.is_claimed(device)
     # Either this node crashed and no other has had it since, or it is a copy of a mounted volume
-    if is_protected and (found.last_user == socket.gethostname() or _is_out_of_reach(host, point)):
+    if is_protected and (found.last_user == socket.gethostname() or is_out_of_reach(host, point.volid)):
         file_systems.clear_mount_protection(device, what)
     elif is_protected:
         host.out.error(
@@ -174,20 +188,6 @@ def _mount_device(
             raise OSError(err.errno, f"it is mounted on '{found.last_user}': stop it there first") from err
         hint = ": see 'dmesg', and try 'pct fsck'" if err.errno in (errno.EINVAL, errno.EUCLEAN) else ""
         raise OSError(err.errno, f"{err.strerror}{hint}") from err
-
-
-def _is_out_of_reach(host: Host, point: MountPoint) -> bool:
-    """Return whether no other node can reach a volume. A share or LUN may lack ``shared`` by mistake."""
-    if point.volid is None:
-        return False
-    storages = Storages(host)
-    storage = storages.storage(parse_volume_id(point.volid).storage)
-    if storage.shared:
-        return False
-    if isinstance(location := storages.location(point.volid), File):
-        argv = ["stat", "--file-system", "--format=%T", "--", str(location.path)]
-        return run_tool(argv, f"unable to examine '{location.path}'").stdout.strip() in _LOCAL_FILE_SYSTEMS
-    return traits_of(storage.kind).is_thin
 
 
 def _mount(host: Host, point: MountPoint, kind: str, device: Path, options: list[str]) -> int:
