@@ -146,7 +146,8 @@ def wait_until_sent(node, vmid):
 
     written = now()
     seen = lambda: (status(node, vmid), node.journal("pve-sites", "-n", "30"))  # noqa: E731
-    wait_for(is_sent, timeout=60, period=node.slowness, slowness=node.slowness, what="a run", seen=seen)
+    # A container's next run waits twenty times as long as the last one has frozen it
+    wait_for(is_sent, timeout=300, period=node.slowness, slowness=node.slowness, what="a run", seen=seen)
 
 
 @contextmanager
