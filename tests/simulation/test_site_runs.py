@@ -132,6 +132,16 @@ def test_run_sends_only_the_blocks_that_differ():
     assert world.written == BLOCK
 
 
+def test_only_the_first_run_trusts_that_a_volume_is_empty():
+    world = World(1)
+    world.replicate()
+    volid, sizes = world.disks[0], Source(Process(world.owner)).sizes()
+    receiver = Receiver(Process(world.target).store, check_sender=lambda: None, log=len, empty=[volid])
+    for has_data in (False, True):
+        receiver.prepare(sender.Offer(state=STATE, sizes=sizes))
+        assert bool(receiver.data(volid)) == has_data
+
+
 def test_verification_finds_a_difference_that_no_bitmap_has():
     world = World(1)
     world.replicate()

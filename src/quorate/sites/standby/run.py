@@ -52,7 +52,7 @@ class IncomingRun:
         self._host, self._config, self._connection = guest.config.host, guest.config, connection
         self._store = store_of(self._host, guest.vmid)
         self._container = KINDS[guest.kind].replica(self._host, guest.vmid)
-        self._is_live = False
+        self._is_live, self._created = False, list[str]()
 
     def receive(
         self,
@@ -121,7 +121,9 @@ class IncomingRun:
                 edit = partial(apply_options, new=description, old=applied, bridges={}, cloud_init="none")
                 with config.opened(skiplock=True) as file:
                     admit_edit(guest.vmid, guest.kind, file, edit)
-            self._link = provide_volumes(host, config, self._store, self._site, self._link, description)
+            self._link, self._created = provide_volumes(
+                host, config, self._store, self._site, self._link, description
+            )
         return current
 
     def _receiver(self) -> Receiver:
@@ -132,6 +134,7 @@ class IncomingRun:
             log=host.out.line,
             keep=lambda volid: keep_lost_writes(host, volid, int(host.clock.now())),
             check_room=partial(require_room_for_writes, Storages(host).driver),
+            empty=self._created,
         )
 
     def _is_intact(self, copy: Copy) -> bool:

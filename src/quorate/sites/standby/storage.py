@@ -64,9 +64,9 @@ def choose_storage(host: Host, site: Site, kind: str, disk: Disk) -> str:
 
 def provide_volumes(
     host: Host, config: ConfigStore, store: Store, site: Site, link: Link, description: Description
-) -> Link:
-    """Create a volume for each disk that has none; return the link that names them. Hold an admission."""
-    storages, vmid = Storages(host), config.vmid
+) -> tuple[Link, list[str]]:
+    """Create a volume for each disk that has none; return the new link, and these. Hold an admission."""
+    storages, vmid, created = Storages(host), config.vmid, []
     for number, disk in sorted(description.disks.items(), key=lambda each: each[1].key != "rootfs"):
         if (volid := link.volumes().get(number)) is not None:
             with store.locked(recover=False):
@@ -88,10 +88,11 @@ def provide_volumes(
                 store.update({volid: Entry(complete=False, written=False)})
             keep_unused(file.current, volid)
             config.write(file)
+        created.append(volid)
         disks = {**link.disks, number: [disk.key, volid, disk.size]}
         link = records.change_link(host.cfs, vmid, link.id, lambda old, new=disks: replace(old, disks=new))  # type: ignore[misc]
     claim_shared(host, vmid, link.volumes().values())
-    return link
+    return link, created
 
 
 def claim_shared(host: Host, vmid: int, volids: Iterable[str]) -> None:

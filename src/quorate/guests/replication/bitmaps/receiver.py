@@ -7,7 +7,7 @@ nothing can use yet is written directly, so a first copy needs no journal and re
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import field, replace
 from typing import Final
@@ -30,6 +30,7 @@ class _Run:
     entries: dict[str, Entry]
     """As they were at the start."""
     new: set[str]
+    """They read as zeros."""
     resources: ExitStack = field(default_factory=ExitStack)
     images: dict[str, Image] = field(default_factory=dict)
     journal: Output | None = None
@@ -45,6 +46,7 @@ class Receiver:
     ``check_sender`` raises unless the sender owns the guest and this node does not use it. ``keep``
     durably copies a volume whose data exists only here, and returns the copy's name; the default is a
     snapshot named ``lost_name``. ``check_room`` raises unless that many bytes can be written to each volume.
+    ``empty``: the volumes that the caller has just created; a block device cannot tell that without a read.
     """
 
     def __init__(
@@ -56,7 +58,9 @@ class Receiver:
         log: Callable[[str], None],
         keep: Callable[[str], str] | None = None,
         check_room: Callable[[Mapping[str, int]], None] = lambda _: None,
+        empty: Collection[str] = (),
     ) -> None:
+        self._empty = empty
         self._keep, self._check_room = keep or self._keep_in_snapshot, check_room
         self._store, self._volumes = store, store.volumes
         self._check_sender, self._lost_name, self._log = check_sender, lost_name, log
@@ -75,7 +79,8 @@ class Receiver:
                 for volid in offer.sizes
             }
             self._store.update(entries)
-            self._active = _Run(offer=offer, entries=entries, new=new)
+            self._active = _Run(offer=offer, entries=entries, new=new.union(self._empty))
+            self._empty = ()
         for volid, size in offer.sizes.items():
             if volid in new:
                 self._volumes.allocate(volid, size)
