@@ -37,7 +37,7 @@ class Checker:
         self.numbered: set[OpId] = set()
         self.states: dict[object, bytes] = {}
         self.shown: dict[int, tuple[object, int]] = dict.fromkeys(world.nodeids, (None, 0))
-        self.makers: dict[tuple[bytes, int, int, int], object] = {}
+        self.makers: dict[tuple[bytes, int, int, int], tuple[object, OpId]] = {}
         self.discarded_with_excuse = 0
 
     def fail(self, node: Node, text: str) -> NoReturn:
@@ -133,10 +133,11 @@ class Checker:
         assert entry is not None
         if entry.writer != node.nodeid:
             self.fail(node, f"request {token} was granted the lock {path!r} of node {entry.writer}")
-        maker = self.makers.get((path, entry.inode, entry.mtime, entry.writer))
-        if maker is not None and maker != token:
+        maker, op = self.makers.get((path, entry.inode, entry.mtime, entry.writer), (None, None))
+        # If all disks have lost a lock (G5), the next one can get its inode and time
+        if op in self.held[node.nodeid] and maker != token:
             self.fail(node, f"requests {maker} and {token} were both granted the lock {path!r}")
-        self.makers[path, entry.inode, entry.mtime, entry.writer] = token
+        self.makers[path, entry.inode, entry.mtime, entry.writer] = token, node.app.history[-1]
 
     def replied(self, node: Node, caller: Caller) -> None:
         """One answer per request."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.checker import Violation
+from tests.simulation.checker import Checker, Violation
 from tests.simulation.world import World
 from tests.support.seeds import seed_of_run
 
@@ -41,9 +41,12 @@ def test_seeds(first: int) -> None:
     assert applied > CHUNK, "the clusters did next to nothing"
 
 
-@pytest.mark.parametrize("seed", [9120])
+@pytest.mark.parametrize("seed", [9120, 932099])
 def test_seeds_that_failed(seed: int) -> None:
-    """Two processes of a node got the same lock: one of them had asked in the group that was lost."""
+    """Two processes of a node got the same lock: one of them had asked in the group that was lost.
+
+    With the second seed all disks lose a lock, and the checker took the next one for the same.
+    """
     World(seed).run()
 
 
@@ -75,3 +78,15 @@ def test_large_clusters(size: int, first: int, count: int) -> None:
             world.run()
         except Violation as violation:
             pytest.fail(f"{violation}\nreplay: {REPLAY} {seed} --size {size}")
+
+
+def test_checker_notices_a_lock_that_is_granted_twice(monkeypatch) -> None:
+    granted = Checker.lock_granted
+
+    def twice(checker, node, token, path):
+        granted(checker, node, token, path)
+        granted(checker, node, object(), path)
+
+    monkeypatch.setattr(Checker, "lock_granted", twice)
+    with pytest.raises(Violation, match="both granted"):
+        World(932099).run()
