@@ -83,6 +83,8 @@ def nodes(laboratories, storage):
             node.systemctl("start", "pve-cluster")
             wait_writable(node)
             sh(node, "pvecm updatecerts; pvesm set local --content vztmpl")
+            sh(node, "mkdir /etc/pve/sites; touch /etc/pve/sites/serial")
+            node.systemctl("start", "pve-sites")  # on these kernels that takes longer than a pairing waits
         add(lab.nodes)
         upload_template(lab.nodes[0], ensure_busybox_template(), BUSYBOX)
         pair(*lab.nodes)

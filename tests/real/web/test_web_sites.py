@@ -41,7 +41,8 @@ status.read_statuses = lambda cfs, now: {{
     )
     for guest in cfs.guests().values()
 }}
-point_records.usable_points = lambda cfs, link: [SimpleNamespace(time={POINT})] * (link == "link101")
+point = SimpleNamespace(time={POINT}, copy=SimpleNamespace(description=SimpleNamespace(options={{}})))
+point_records.usable_points = lambda cfs, link: [point] * (link == "link101")
 """
 
 
