@@ -24,6 +24,7 @@ DUTIES = (
     "lose clearances with the power",
     "clear only the epoch that asked",
     "send a last run",
+    "send only after the activation",
 )
 """What the callers of the rules must do, and a control can leave out."""
 MAX_IN_FLIGHT = 8
@@ -113,12 +114,16 @@ class Site:
             self.peer.inbox.pop()()
             self.inbox.pop()()
 
-    # sending/run, standby/run
+    # service/scheduler, sending/run, standby/run
 
     def open_run(self):
         """Return the run, whose commit is then on its way; None if it has failed."""
         if self.role is not Role.OWNER or not self.link.is_sending:
             return None
+        if not (
+            self.link.is_active or self.handover or self.world.dropped == "send only after the activation"
+        ):
+            return None  # its report would confirm a grant that a power cut can still undo
         if (disclosed := self.rules.disclose(self.link.own)) != self.link.own:
             self.change(disclosed)
             self.flush("flush the disclosure")

@@ -31,6 +31,7 @@ STORIES = {
     "force after a grant": f"{_RELEASED} b.exchange b.settle a.force a.settle",
     "a power cut after a grant": f"{_RELEASED} a.ask a.lose_unflushed a.exchange"
     " a.settle a.settle a.settle b.kill_tasks a.settle a.settle a.settle b.deliver b.settle",
+    "a run right after a grant": f"{_RELEASED} b.exchange b.open_run b.lose_unflushed",
     "a standby destroyed after its request": "a.replicate b.request b.exchange b.destroy"
     " a.settle a.settle a.settle b.finish_run a.settle a.settle",
 }
