@@ -95,6 +95,6 @@ def _parse(values: Any) -> Points:
 
     def parse_point(entry: Any) -> Point:
         copy = {**entry["copy"], "description": stored["descriptions"][entry["copy"]["description"]]}
-        return Point(copy=Copy.from_json(copy), **{name: entry[name] for name in _PLAIN if name in entry})
+        return Point(copy=Copy.from_json(copy), **{name: entry[name] for name in _PLAIN})
 
     return Points(int(stored["vmid"]), str(stored["guest"]), tuple(map(parse_point, stored["points"])))
