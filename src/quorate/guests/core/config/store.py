@@ -46,8 +46,8 @@ _INCOMPLETE: Final = "what an interrupted task left of it can only be removed: '
 _INTERRUPTED: Final = "if no task of it is running, one was interrupted: '{tool} unlock' removes the lock"
 _ADVICE: Final = {
     **dict.fromkeys(("create", "clone", "destroyed"), _INCOMPLETE),
-    "migrate": "wait for its migration. If '{tool} remote-migrate' has moved it, this is the old copy: unlock"
-    " and destroy it. Otherwise '{tool} migrate' settles an interrupted migration; if that refuses,"
+    "migrate": "wait for its migration. If '{tool} remote-migrate' has moved it, this is the old copy: keep"
+    " it locked. Otherwise '{tool} migrate' settles an interrupted migration; if that refuses,"
     " '{tool} unlock' removes the lock",
     "suspended": "its memory is on a disk: start it first",
     "mounted": "'{tool} unmount' removes the lock",
