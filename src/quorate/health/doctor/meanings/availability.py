@@ -92,8 +92,8 @@ MEANINGS: Final = {
     "SITE_FIREWALL_MISSING": "After a takeover the guest would be unfiltered, or unreachable.",
     "SITE_NICS_DISCONNECTED": "After a takeover the guest would run, but nothing could reach it.",
     "SITE_NEWER_POINT": (
-        "The point is kept for 14 days. Copy what you need from a rehearsal, or take the guest over from the"
-        " point with --force. The finding ends after three days."
+        "The point is kept for 14 days: copy what you need from a rehearsal of it. The finding ends after"
+        " three days."
     ),
     "SITE_STANDBY_REPAIRED": (
         "It was repaired, but a storage at one of the sites may corrupt data. The finding ends after a week."
