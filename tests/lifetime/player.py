@@ -5,7 +5,7 @@ import re
 import shlex
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 
@@ -45,7 +45,7 @@ class Player:
         self.played, self.findings, self.durations = [], [], {}
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
-        self._failed_at, self._recovery_reports = {}, {}
+        self._failed_at, self._recovery_reports = {}, defaultdict(str)
         self._identities = Identities()
         self._verdicts = Verdicts(self)
         self._outages = Outages(self)
@@ -255,7 +255,7 @@ class Player:
                 self.settle()
                 self._judge_move(seen, is_undisturbed=not step.interrupt)
         if step.name == "node-recover":
-            self._recovery_reports[vmid] = f"{sid_of(vmid)}' {' '.join(done.stdout.split())}"
+            self._recovery_reports[vmid] += f"{sid_of(vmid)}' {' '.join(done.stdout.split())}\n"
         if sure and step.name == "accept-loss":
             with suppress(WaitTimeoutError):  # something else may still hold it
                 wait_for(lambda: self.look().guests[vmid].node != seen.node, timeout=60, period=2, what="HA")
@@ -310,7 +310,10 @@ class Player:
     def _fail(self, node, *, planned=False):
         view = self.world.view
         now = min(report["now"] for report in view.reports.values())
-        self._failed_at |= {vmid: now for vmid, seen in view.guests.items() if seen.node == node}
+        for vmid in (vmid for vmid, seen in view.guests.items() if seen.node == node):
+            guest = self.world.guests.get(vmid)
+            if not (guest and guest.at_risk):  # else the loss of an earlier failover is still unread
+                self._failed_at[vmid] = now
         self.world.fail(node, planned=planned)
 
     def _power_cut(self, node, late=""):
