@@ -143,6 +143,21 @@ def test_restore_of_an_older_backup_leaves_the_newer_data_in_a_point(lab):
     assert holds(away, 103, "scsi0", 3)
 
 
+def test_restore_leaves_the_newer_data_in_lost_disks_if_the_standby_was_altered(lab):
+    home, away = lab.nodes
+    sh(home, "qm create 104 --kvm 0 --memory 32 --scsi0 local:0.01 --scsi1 local:0.01; mkdir /srv/older")
+    write(home, 104, "scsi0", 1)
+    sh(home, "vzdump 104 --dumpdir /srv/older --compress 0; ha-manager protect 104 --site away")
+    write(home, 104, "scsi0", 2)
+    await_data(away, 104, "scsi0", 2)
+    sh(home, "systemctl stop pve-sites; qmrestore /srv/older/*.vma 104 --force 1 --storage local")
+    write(away, 104, "scsi1", 9)
+    sh(home, "systemctl start pve-sites")
+    await_data(away, 104, "scsi0", 1)
+    assert sh(away, "pvesr lost").count("104-lost-") == 2
+    assert sh(away, "cat /var/lib/vz/images/104/*-lost-* | tr -dc '\\2' | wc -c").strip() != "0"
+
+
 def test_privileged_container_and_a_full_pool_are_refused(lab):
     home, away = lab.nodes
     Ct(home, 201).create("--unprivileged", "0", rootfs="local:0.1")

@@ -6,12 +6,15 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.base.clock import Clock
+from quorate.cfs.guest_records.table import SITE_LINKS
+from quorate.cfs.sites.rewinds import read_rewind, rewinding
 from quorate.node.host import Host
 from quorate.sites.description import Description, Disk
 from quorate.sites.standby import points
 from quorate.sites.standby.copy import Copy
 from quorate.sites.standby.point_records import usable_points
 from quorate.storage.driver import Feature
+from quorate.storage.names import StorageError
 from tests.support.guests.vm_api import api as api
 from tests.support.site_records import LINK, SITE
 
@@ -73,3 +76,13 @@ def test_rewinds_push_out_only_each_other(standby):
 def test_site_that_wants_no_points_gets_none(standby):
     standby.site = replace(SITE, keep="keep-last=0")
     assert standby.run("a", rewind="1") == ""
+
+
+@pytest.mark.parametrize("has_replaced", [False, True])
+def test_failed_restore_is_a_rewind_only_if_it_has_replaced_a_disk(standby, has_replaced):
+    cfs, disks = standby.host.cfs, iter(["old", "new" if has_replaced else "old"])
+    (link := cfs.root / SITE_LINKS.at(100)).parent.mkdir(parents=True)
+    link.touch()
+    with pytest.raises(StorageError), rewinding(cfs, 100, lambda: next(disks)):
+        raise StorageError("no space left")
+    assert bool(read_rewind(cfs, 100)) == has_replaced

@@ -9,6 +9,8 @@ from quorate.backup.interface import Backup
 from quorate.backup.restore.identity import restore_identity
 from quorate.backup.restore.interface import Authority, GuestType, RestoreOptions
 from quorate.cfs.sites.rewinds import rewinding
+from quorate.guests.core.config.reader import ConfigReader
+from quorate.guests.core.replicas.entries import entries
 from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
 from quorate.node.host import Host
@@ -26,7 +28,12 @@ def restore_guest(
     """
     check_live(kind, archive, options)
     steps = guest_type(kind)
-    with guest_lock(host, vmid, REPLICATION_TIMEOUT), rewinding(host.cfs, vmid):
+
+    def read_disks() -> set[str]:
+        values = ConfigReader(host, vmid, kind).read().current.values
+        return {entry.volume for entry in entries(values) if entry.is_attached}
+
+    with guest_lock(host, vmid, REPLICATION_TIMEOUT), rewinding(host.cfs, vmid, read_disks):
         is_template = steps.restore(host, vmid, archive, options, authority)
     if options.isolate is None:
         restore_identity(host, vmid, archive, options, authority)

@@ -7,7 +7,7 @@ lock, which a dead node could hold up. Functions raise CfsError.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from quorate.cfs.client import Cfs
@@ -23,11 +23,18 @@ def note_rewind(cfs: Cfs, vmid: int) -> bool:
 
 
 @contextmanager
-def rewinding(cfs: Cfs, vmid: int) -> Iterator[None]:
-    """Note a rewind, and take that back if the block fails."""
+def rewinding(cfs: Cfs, vmid: int, read_disks: Callable[[], object]) -> Iterator[None]:
+    """Note a rewind, and take that back if the block fails before it has replaced a disk."""
+
+    def withdraw(disks: object) -> None:
+        if read_disks() == disks:
+            forget_rewind(cfs, vmid)
+
     with ExitStack() as undo:
-        if note_rewind(cfs, vmid):
-            undo.callback(forget_rewind, cfs, vmid)
+        if cfs.exists(SITE_LINKS.at(vmid)):
+            disks = read_disks()
+            if note_rewind(cfs, vmid):
+                undo.callback(withdraw, disks)
         yield
         undo.pop_all()
 

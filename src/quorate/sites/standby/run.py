@@ -110,6 +110,8 @@ class IncomingRun:
             if rewind:
                 points.take_before_rewind(guest, self._site, self._link.id, current, rewind)
             points.take_if_due(guest, self._site, self._link.id, current)
+        elif current is not None and not self._is_live and rewind:
+            self._keep_singly(current)
         offered = {volid for number, volid in self._link.volumes().items() if number in description.disks}
         if current is not None and not self._is_live:
             copies.note_delivered(self._store, self._link, current, offered)
@@ -140,6 +142,11 @@ class IncomingRun:
     def _is_intact(self, copy: Copy) -> bool:
         with self._store.locked():
             return all(self._store.equals(volid, copy.state) for volid in copy.volumes.values())
+
+    def _keep_singly(self, copy: Copy) -> None:
+        """Have the run keep each disk as a lost one, since one was altered and they make no point."""
+        with (store := self._store).locked():
+            store.claim([volid for volid in copy.volumes.values() if store.equals(volid, copy.state)])
 
     def _adopt_epoch(self, epoch: str) -> None:
         def adopted(old: Link) -> Link:
