@@ -18,7 +18,7 @@ def refuse_if_too_old(cfs: Cfs, new: NewNode) -> None:
     if new.api_version >= OWN_JOIN_VERSION:
         return
     if read_sites(cfs):
-        risk = "is paired with another site, and the node could start a guest that runs there"
+        risk = "is paired with another site or has invited one, and the node could start that site's guests"
     elif SdnStore(cfs).running().vnets:
         risk = "has VNets, and the node might let users connect guests to them without permission"
     else:
