@@ -91,13 +91,12 @@ TakesStream = Callable[[Request], bool]
 class ConnectionState:
     """What is known of one connection: when something last ended or moved on it, and what is going on."""
 
-    __slots__ = ("acked", "busy", "requests", "since", "unsent")
+    __slots__ = ("acked", "busy", "requests", "since")
 
     def __init__(self, now: float) -> None:
         self.since = now
         self.busy = 0
         self.requests = 0
-        self.unsent = 0
         self.acked = 0
 
 

@@ -10,7 +10,6 @@ import re
 import socket
 import ssl
 import struct
-import termios
 import time
 from collections.abc import Callable, Coroutine
 from typing import Final
@@ -164,7 +163,7 @@ class Listener:
     def _is_idle(self, each: _Connection) -> bool:
         if each.transport is None:  # has not even shaken hands
             return True
-        return not self._server.state(each.protocol).busy and not unsent_bytes(each.transport, _SIOCOUTQNSD)
+        return not self._server.state(each.protocol).busy and not unsent_bytes(each.transport)
 
     def _drop(self, number: int) -> None:
         gone = self._connections.pop(number)
@@ -232,11 +231,10 @@ class Listener:
             for each in self._connections.values():
                 if each.transport is None:
                     continue
-                state, unsent = self._server.state(each.protocol), unsent_bytes(each.transport)
-                # A steady reader's queue is refilled to the same level, so its size alone shows no progress
-                acked = _acked_bytes(each.transport) if unsent else 0
-                if (unsent, acked) != (state.unsent, state.acked):
-                    state.unsent, state.acked, state.since = unsent, acked, now
+                # The queue's size shows no progress: it stays full for a slow reader, empty for a fast one
+                state, acked = self._server.state(each.protocol), _acked_bytes(each.transport)
+                if acked != state.acked:
+                    state.acked, state.since = acked, now
                 if not state.busy and now - state.since > HEADER_SECONDS:
                     each.transport.abort()
 
@@ -248,14 +246,14 @@ class Listener:
                 self._server.forget(each.protocol)
 
 
-def unsent_bytes(transport: asyncio.Transport, queue: int = termios.TIOCOUTQ) -> int:
+def unsent_bytes(transport: asyncio.Transport) -> int:
     """What the client has not taken yet, as far as the kernel has it; 0 for a connection that has ended.
 
     The transport's own count is no help: with TLS, what it has encrypted counts as sent.
     """
     try:
         connection = transport.get_extra_info("socket")
-        answer = fcntl.ioctl(connection.fileno(), queue, bytes(_QUEUED.size))
+        answer = fcntl.ioctl(connection.fileno(), _SIOCOUTQNSD, bytes(_QUEUED.size))
     except (AttributeError, OSError, ValueError):
         return 0  # closed, maybe twice: a TLS transport has forgotten then what it stood on
     (count,) = _QUEUED.unpack(answer)

@@ -239,15 +239,17 @@ def _served(
     return asyncio.run(main())
 
 
-def test_reader_whose_queue_stays_full_gets_all(context, monkeypatch) -> None:
-    monkeypatch.setattr(listener, "unsent_bytes", lambda *_: PIECE)
+@pytest.mark.parametrize("queued", [0, PIECE])
+def test_reader_whose_queue_stays_empty_or_full_gets_all(context, monkeypatch, queued) -> None:
+    monkeypatch.setattr(listener, "unsent_bytes", lambda *_: queued)
     assert _served(context, monkeypatch, ("/", "keep-alive"), wait=0.0)[0] >= SIZE
 
 
 def test_a_slow_reader_gets_all(context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when the connection ends with the answer, or would have been idle for too long."""
     cases = [(path, connection) for path in ("/", "/stream") for connection in ("close", "keep-alive")]
-    assert all(count >= SIZE for count in _served(context, monkeypatch, *cases, wait=0.0))
+    counts = _served(context, monkeypatch, *cases, wait=0.0)
+    assert [case for case, count in zip(cases, counts, strict=True) if count < SIZE] == []
 
 
 def test_who_reads_nothing_is_cut(context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch) -> None:
