@@ -146,7 +146,8 @@ class IncomingRun:
     def _keep_singly(self, copy: Copy) -> None:
         """Have the run keep each disk as a lost one, since one was altered and they make no point."""
         with (store := self._store).locked():
-            store.claim([volid for volid in copy.volumes.values() if store.equals(volid, copy.state)])
+            # A claim ends the states, so a repeated run makes no second copy
+            store.claim([volid for volid, each in store.record.volumes.items() if copy.state in each.states])
 
     def _adopt_epoch(self, epoch: str) -> None:
         def adopted(old: Link) -> Link:
