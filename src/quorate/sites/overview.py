@@ -113,7 +113,10 @@ class GuestState:
                     "unprotected", False, f"it was taken over, and is not sent back: run '{advice}'"
                 )
             return
-        yield from self._of_copy(self.link.max_loss, self.sent.get("error", ""))
+        delay = ""
+        if freeze := self.sent.get("long_freeze"):
+            delay = f"each run freezes it for {freeze} s, so runs are rare: check the speed of its storage"
+        yield from self._of_copy(self.link.max_loss, self.sent.get("error", ""), delay)
         if self.peer.get("role") == GONE and self.sent.get("state"):
             yield Problem("late", True, f"its standby at {site} was destroyed, and is created again")
         elif self.peer.get("is_offline"):
@@ -147,8 +150,8 @@ class GuestState:
             )
             yield from _of_takeover(self.standby, self.link.dropped, self.link.rehearsal.get("error", ""))
 
-    def _of_copy(self, max_loss: int, error: str) -> Iterator[Problem]:
-        cause = f": {error}" if error else ""
+    def _of_copy(self, max_loss: int, error: str, delay: str = "") -> Iterator[Problem]:
+        cause = f": {error or delay}" if error or delay else ""
         if not self.is_in_contact:
             yield Problem("silent", True, f"{self.site_label} does not respond")
         if self.loss is None and self.link.has_copy and not self.peer:

@@ -148,8 +148,10 @@ def wait_until_sent(node, vmid):
 
     written = now()
     seen = lambda: (status(node, vmid), node.journal("pve-sites", "-n", "30"))  # noqa: E731
-    # A container's next run waits twenty times as long as the last one has frozen it
-    wait_for(is_sent, timeout=300, period=node.slowness, slowness=node.slowness, what="a run", seen=seen)
+    if node.slowness > 1 and vmid == Container.vmid:  # this ends the pause that follows long freezes
+        node.systemctl("restart", "pve-sites")
+    period = 3 * node.slowness  # a query takes the CPU from the run
+    wait_for(is_sent, timeout=300, period=period, slowness=node.slowness, what="a run", seen=seen)
 
 
 @contextmanager

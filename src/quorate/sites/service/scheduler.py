@@ -230,8 +230,10 @@ class _Scheduler:
         entry: dict[str, object] = {"running": 0}
         time = self._host.clock.now()
         if "state" in result:
+            freeze = min(result["freeze"], sender.last.get("freeze", 0))  # one stall must not cost minutes
             sender.last, sender.succeeded, sender.verified = result, time, result["verified"]
-            pause = FREEZE_FACTOR * result["freeze"]
+            pause = FREEZE_FACTOR * freeze
+            entry["long_freeze"] = math.ceil(freeze) if pause > sender.link.max_loss / 2 else 0
             if any(map(TREE_IMAGE.search, result["sizes"])):
                 pause = max(pause, min(SCAN_FACTOR * (now - sender.began), sender.link.max_loss / 4))
             sender.failures, sender.is_due, sender.not_before = 0, False, now + pause
