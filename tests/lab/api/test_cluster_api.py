@@ -151,6 +151,7 @@ def test_a_member_is_entered_and_removed(lab: Lab) -> None:
             assert entries["n9"] == links["link1"]
         finally:
             assert client.cluster.config.nodes("n9").delete() is None
+        elsewhere = proxmoxer_of(lab.node("n3")).cluster.config.nodes  # the removal has revoked all tickets
         assert sorted(entry["node"] for entry in elsewhere.get()) == ["n1", "n2", "n3"]
 
     outside(lab, use)
