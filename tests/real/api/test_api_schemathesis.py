@@ -97,8 +97,7 @@ class Run:
         if status >= 500 and UNEXPLAINED.search(text):
             self.problems[name] = f"{status} {text!r}"
 
-    def right(self, name: str, places: dict[str, str], parameters: dict[str, str]) -> None:
-        """A call that has to succeed."""
+    def call(self, who: str, name: str, places: dict[str, str], parameters: dict[str, str]) -> Reply:
         method, _, template = name.partition(" ")
         found = {**self.places_of(template), **places}
         path = re.sub(r"{([\w-]+)}", lambda match: quote(found[match[1]], safe=""), template)
@@ -108,7 +107,11 @@ class Run:
             query = "?" + "&".join(f"{key}={quote(value)}" for key, value in parameters.items())
         if method in ("GET", "DELETE"):
             form = None
-        reply: Reply = self.host.api(method, path + query, self.sessions["admin"], form=form)
+        return self.host.api(method, path + query, self.sessions[who], form=form)
+
+    def right(self, name: str, places: dict[str, str], parameters: dict[str, str]) -> None:
+        """A call that has to succeed."""
+        reply = self.call("admin", name, places, parameters)
         self.note(name, reply.status, _message(reply.status, reply.headers, reply.body))
         if reply.status != 200 and name not in WITHOUT_SUCCESS:
             self.problems[name] = f"{reply.status} {reply.reason}"
@@ -149,6 +152,11 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
             method, template.format(**run.places_of(template)), run.sessions["nobody"], form=form
         )
         assert reply.status == 403, (name, reply.reason)
+    for name in (
+        "POST /cluster/sdn/zones",
+        "POST /cluster/sdn/vnets",
+    ):  # a VNet's zone decides who may use it
+        run.right(name, {}, SELDOM_VALID[name])
     harmful, not_generated = _generated(run, chosen)
     names = _names(all_operations())
     succeeded = {name for name, answers in run.answers.items() if answers[200]}
@@ -176,7 +184,9 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
         # Mostly 403; some values are refused earlier, a body that is no JSON with 500 (pvecm 6.2).
         assert min(run.refusals[name]) >= 400, (name, run.refusals[name])
         refused = 404 if name in HIDING else 403
-        assert run.refusals[name][refused] > 0 or name in SELDOM_VALID, (name, run.refusals[name])
+        if not run.refusals[name][refused] and name not in SELDOM_VALID:  # no generated call was valid
+            places, parameters = next((call[1:] for call in changes if call[0] == name), ({}, {}))
+            assert run.call("nobody", name, places, parameters).status == refused, name
 
 
 def _generated(run: Run, chosen: set[str]) -> tuple[list[str], list[str]]:
