@@ -37,5 +37,7 @@ def examine(host: Host, timeout: float | None = None) -> tuple[list[Trouble], li
         problems += (each for each in found if (each.kind, each.subject, each.part) not in seen)
         if call.failure:
             problems += failed_checks([f"{check.subject}: {call.failure}"])
+    if any(each.kind is Kind.UNFINISHED_RENAME for each in problems):  # which leaves guests at the old name
+        problems = [each for each in problems if each.kind is not Kind.GUESTS_STRANDED]
     unchecked = [each.evidence for each in problems if each.kind is Kind.CHECK_FAILED]
     return by_urgency(each for each in problems if each.kind is not Kind.CHECK_FAILED), unchecked

@@ -14,9 +14,10 @@ from quorate.cfs.packed import pack
 from quorate.health.checks.daemons import check_health_daemon
 from quorate.health.checks.examination import examine
 from quorate.health.checks.storages import measure_storages
-from quorate.health.checks.table import CHECKS
+from quorate.health.checks.table import CHECKS, Check
 from quorate.health.doctor import storages
 from quorate.health.doctor.problems import Kind
+from quorate.health.doctor.trouble import Trouble
 from quorate.node.host import Host
 from quorate.node.usage import Space
 
@@ -94,3 +95,11 @@ def test_health_daemon_is_silent_once_it_has_had_time_to_report(host, monkeypatc
     os.utime(link, (0, time.time() - uptime), follow_symlinks=False)
     monkeypatch.setattr(Cfs, "status_get", lambda *_: age and pack({"time": time.time() - age}))
     assert [each.kind for each in check_health_daemon(host)] == [Kind.NODE_SILENT] * is_silent
+
+
+def test_guests_under_a_nodes_old_name_are_not_offered_for_deletion(host, monkeypatch):
+    found = [Trouble(kind, "db", (), "node/db") for kind in (Kind.GUESTS_STRANDED, Kind.UNFINISHED_RENAME)]
+    monkeypatch.setattr("quorate.health.checks.examination.CHECKS", [Check("nodes", lambda _: found)])
+    assert examine(host)[0] == found[1:]
+    del found[1]
+    assert examine(host)[0] == found
